@@ -9,7 +9,7 @@ use std::{env, fs};
 
 type Error = Box<dyn std::error::Error>;
 
-/// How much deeper a key stands than the one around it.
+/// The indentation of a key relative to its parent.
 const INDENT: usize = 4;
 
 fn main() -> Result<(), Error> {
@@ -27,7 +27,7 @@ fn main() -> Result<(), Error> {
     Ok(())
 }
 
-/// Where the crate's types of the version that we serve are.
+/// The directory of the crate's types for the served Kubernetes version.
 fn sources() -> Result<Option<PathBuf>, Error> {
     let cargo = env::var("CARGO")?;
     let manifest = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("Cargo.toml");
@@ -50,8 +50,8 @@ fn sources() -> Result<Option<PathBuf>, Error> {
     Ok(manifest.and_then(Path::parent).map(|root| root.join("src/v1_37")))
 }
 
-fn visit(folder: &Path, lines: &mut BTreeMap<String, String>) -> Result<(), Error> {
-    for entry in fs::read_dir(folder)? {
+fn visit(directory: &Path, lines: &mut BTreeMap<String, String>) -> Result<(), Error> {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
             visit(&path, lines)?;
@@ -84,7 +84,7 @@ fn read(source: &str, lines: &mut BTreeMap<String, String>) {
         if let Some(literal) = literal {
             lines.entry(format!("{name} {field}")).or_insert_with(|| literal.to_owned());
         } else if let Some(key) = line.strip_suffix(": {").or_else(|| line.strip_suffix(": ({")) {
-            // What lies deeper belongs to a field's schema, whatever it is called.
+            // More deeply nested keys belong to a field's schema, whatever their name.
             match fields_begin {
                 None => fields_begin = Some(begin + INDENT),
                 Some(fields) if begin == fields => field = key.trim_matches('"'),

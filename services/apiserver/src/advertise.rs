@@ -17,14 +17,14 @@ pub(crate) fn address(config: &Config) -> Result<IpAddr, Error> {
         return Ok(found.unwrap_or(bound));
     }
     let address = found.ok_or_else(|| {
-        let why = "this machine has no address that others could reach it under: name one with --advertise-address, \
-                   or keep out of the kubernetes Service's endpoints with --endpoint-reconciler-type=none";
-        Error::Flag(why.to_owned())
+        let reason = "found no routable address on this machine: set --advertise-address, \
+                   or stay out of the kubernetes Service's endpoints with --endpoint-reconciler-type=none";
+        Error::Flag(reason.to_owned())
     })?;
-    match unfit(address) {
+    match endpoint_error(address) {
         None => Ok(address),
-        Some(why) => Err(Error::Flag(format!(
-            "--advertise-address: {address} can't be an endpoint of the kubernetes Service: {why} \
+        Some(reason) => Err(Error::Flag(format!(
+            "--advertise-address: {address} can't be an endpoint of the kubernetes Service: {reason} \
              (--endpoint-reconciler-type=none keeps out of its endpoints)"
         ))),
     }
@@ -45,7 +45,7 @@ pub(crate) fn external(config: &Config, own: IpAddr) -> String {
 }
 
 /// Returns why the address is not valid for an endpoint.
-fn unfit(address: IpAddr) -> Option<&'static str> {
+fn endpoint_error(address: IpAddr) -> Option<&'static str> {
     let (local, multicast) = match address {
         IpAddr::V4(ip) => (ip.is_link_local(), ip.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(ip) => (ip.is_unicast_link_local(), ip.segments()[0] & 0xff0f == 0xff02),
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_name_a_port() {
+    fn external_address_includes_a_port() {
         let named = |flags: &[&str], own: &str| {
             let flags = std::iter::once("trireme-apiserver").chain(flags.iter().copied());
             external(&Config::try_parse_from(flags).unwrap(), own.parse().unwrap())
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_goes_before_the_listener() {
+    fn flag_overrides_the_listen_address() {
         let fit = |text: &str| Ok(text.parse::<IpAddr>().unwrap());
         assert_eq!(with(&["--advertise-address=192.0.2.7", "--bind-address=192.0.2.8"]), fit("192.0.2.7"));
         assert_eq!(with(&["--bind-address=192.0.2.8"]), fit("192.0.2.8"));
@@ -93,12 +93,12 @@ mod tests {
 
     /// The addresses that upstream's endpoint validation rejects.
     #[test]
-    fn an_address_that_no_endpoint_can_have_is_refused() {
+    fn rejects_invalid_endpoint_addresses() {
         for wrong in ["127.0.0.1", "::1", "169.254.1.1", "fe80::1", "224.0.0.1", "ff02::1"] {
-            let refused = with(&[&format!("--advertise-address={wrong}")]).unwrap_err();
-            assert!(refused.contains("--advertise-address") && refused.contains(wrong), "{refused}");
+            let rejected = with(&[&format!("--advertise-address={wrong}")]).unwrap_err();
+            assert!(rejected.contains("--advertise-address") && rejected.contains(wrong), "{rejected}");
         }
-        let kept_out = with(&["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"]);
-        assert_eq!(kept_out, Ok("127.0.0.1".parse().unwrap()));
+        let excluded = with(&["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"]);
+        assert_eq!(excluded, Ok("127.0.0.1".parse().unwrap()));
     }
 }

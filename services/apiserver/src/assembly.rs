@@ -10,9 +10,9 @@ use trireme_service::tasks::Tasks;
 use crate::aggregation::Aggregation;
 use crate::allocator::Allocator;
 use crate::config::Config;
-use crate::contract::{Companions, Documents, Objects, Reader};
+use crate::contract::{Documents, LinkedWrites, Objects, Reader};
 use crate::conversion::Converter;
-use crate::flowcontrol::Pages;
+use crate::flowcontrol::DebugEndpoints;
 use crate::pipeline::Engine;
 use crate::pipeline::engine::Parts;
 use crate::pipeline::limit::Limits;
@@ -21,13 +21,13 @@ use crate::subresources::{self, Subresources};
 use crate::webhooks::Clients;
 use crate::{admission, advertise, auth, controllers, discovery, openapi, tokens};
 
-/// Sets the engine's parts and starts the bootstrap controllers, to which `leaves` signals shutdown. Returns the
+/// Sets the engine's parts and starts the bootstrap controllers, to which `shutdown_requested` signals shutdown. Returns the
 /// handler for streams to Pods.
-pub(crate) fn equip(
+pub(crate) fn install_parts(
     engine: &Engine,
     config: &Arc<Config>,
     tasks: &Tasks,
-    leaves: CancellationToken,
+    shutdown_requested: CancellationToken,
 ) -> anyhow::Result<Option<Arc<dyn Connect>>> {
     // Use all kinds, because the server needs some that it may not serve.
     let registry = &Arc::new(Registry::builtin().clone());
@@ -36,11 +36,11 @@ pub(crate) fn equip(
     let advertise = advertise::address(config)?;
     let server = controllers::identity::name(advertise, config.secure_port)?;
     let clients = Clients::new(reader.clone());
-    let judges = auth::build(config, &reader, registry, &clients, tasks, &server)?;
+    let auth_parts = auth::build(config, &reader, registry, &clients, tasks, &server)?;
     let converter = Converter::new(clients.clone());
     let served = engine.cache.clone();
     let kinds = Arc::new(move || served.kinds());
-    let chain = admission::Chain::new(&objects, &judges.authorizer, registry, kinds, config, &clients, &converter)?;
+    let chain = admission::Chain::new(&objects, &auth_parts.authorizer, registry, kinds, config, &clients, &converter)?;
     let address = advertise::external(config, advertise);
     let aggregation = Aggregation::new(reader.clone(), registry, config)?;
     let mut documents: Vec<Arc<dyn Documents>> = vec![
@@ -49,31 +49,31 @@ pub(crate) fn equip(
         Arc::new(openapi::OpenApi::new(engine.reader.clone(), aggregation.remotes())?),
     ];
     if let Limits::Fair(control) = &engine.limits {
-        documents.push(Arc::new(Pages(control.clone())));
+        documents.push(Arc::new(DebugEndpoints(control.clone())));
     }
     let handler = Subresources::new(
         subresources::Parts {
             objects: objects.clone(),
             registry: registry.clone(),
             cache: engine.cache.clone(),
-            auth: judges.clone(),
+            auth: auth_parts.clone(),
             chain: chain.clone(),
             aggregation: aggregation.clone(),
         },
         config,
     )?;
     let allocator = Arc::new(Allocator::new(objects.clone(), registry, config)?);
-    let of_services: Arc<dyn Companions> = allocator.clone();
-    engine.equip(Parts {
-        authenticator: judges.authenticator,
-        authorizer: judges.authorizer,
+    let of_services: Arc<dyn LinkedWrites> = allocator.clone();
+    engine.install_parts(Parts {
+        authenticator: auth_parts.authenticator,
+        authorizer: auth_parts.authorizer,
         admission: chain,
         converter,
-        companions: HashMap::from([((String::new(), "services".to_owned()), of_services)]),
+        linked_writes: HashMap::from([((String::new(), "services".to_owned()), of_services)]),
         handler: Arc::new(handler.clone()),
         documents,
     });
-    let around = controllers::Surroundings {
+    let deps = controllers::ControllerContext {
         objects,
         registry: registry.clone(),
         config: config.clone(),
@@ -81,12 +81,12 @@ pub(crate) fn equip(
         port: config.secure_port,
         cache: engine.cache.clone(),
         aggregation,
-        leaves,
+        shutdown_requested,
     };
     let ready = engine.clone();
-    controllers::start(&around, &allocator, tasks, &engine.health, move |controller| {
+    controllers::start(&deps, &allocator, tasks, &engine.health, move |controller| {
         if controller == controllers::roles::CHECK {
-            ready.roles_are_there();
+            ready.mark_roles_ready();
         }
     })?;
     Ok(Some(Arc::new(handler)))

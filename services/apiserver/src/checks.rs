@@ -18,7 +18,7 @@ use crate::pipeline::limit::Limits;
 use crate::storage::{Client, compactor};
 
 /// How often the log is checked for writability, and the maximum age of the last success.
-const LOG_RHYTHM: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const LOG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Adds the server's own health checks.
@@ -27,29 +27,29 @@ pub(crate) fn install(health: &Health, tasks: &Tasks, client: &Client, engine: &
     store(health, "etcd", Scope::Live, client, config.etcd_healthcheck_timeout);
     store(health, "etcd-readiness", Scope::Ready, client, config.etcd_readycheck_timeout);
     plugins(health, engine);
-    filled(health, "informer-sync", Scope::Ready, &engine.cache);
+    cache_synced(health, "informer-sync", Scope::Ready, &engine.cache);
     let equipped = engine.clone();
     health.add("poststarthook/start-apiserver-admission-initializer", Scope::Live, move || {
         let equipped = equipped.parts().map(|_| ()).map_err(|status| status.message);
         async move { equipped }
     });
-    filled(health, "poststarthook/generic-apiserver-start-informers", Scope::Live, &engine.cache);
+    cache_synced(health, "poststarthook/generic-apiserver-start-informers", Scope::Live, &engine.cache);
     limits(health, engine);
 }
 
 /// Checks that the KMS plugins, if any, respond. Restarting this server would not fix them.
 fn plugins(health: &Health, engine: &Engine) {
-    if engine.sealing.plugins().is_empty() {
+    if engine.encryption.plugins().is_empty() {
         return;
     }
-    let plugins = engine.sealing.plugins().to_vec();
+    let plugins = engine.encryption.plugins().to_vec();
     health.add("kms-providers", Scope::Ready, move || {
-        let troubles = plugins.iter().enumerate().filter_map(|(index, kms)| {
-            let why = kms.trouble().err()?;
-            Some(format!("kms-provider-{index}: {why}"))
+        let errors = plugins.iter().enumerate().filter_map(|(index, kms)| {
+            let reason = kms.health_error().err()?;
+            Some(format!("kms-provider-{index}: {reason}"))
         });
-        let troubles: Vec<String> = troubles.collect();
-        async move { if troubles.is_empty() { Ok(()) } else { Err(troubles.join(", ")) } }
+        let errors: Vec<String> = errors.collect();
+        async move { if errors.is_empty() { Ok(()) } else { Err(errors.join(", ")) } }
     });
 }
 
@@ -61,7 +61,7 @@ fn limits(health: &Health, engine: &Engine) {
     };
     let control = control.clone();
     health.add("poststarthook/priority-and-fairness-config-consumer", Scope::Live, move || {
-        let known = if control.is_digested() { Ok(()) } else { Err("not yet".to_owned()) };
+        let known = if control.is_configured() { Ok(()) } else { Err("not yet".to_owned()) };
         async move { known }
     });
     health.add("poststarthook/priority-and-fairness-filter", Scope::Live, pass);
@@ -69,7 +69,7 @@ fn limits(health: &Health, engine: &Engine) {
 
 /// Checks that the log's consumer keeps up, since a blocked write stalls the thread that logs.
 fn log(health: &Health, tasks: &Tasks) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let written = Arc::new(AtomicU64::new(0));
     let last = written.clone();
     tasks.supervise("log check", move || {
@@ -79,35 +79,35 @@ fn log(health: &Health, tasks: &Tasks) {
                 // Take the log's lock, which a blocked writer would be holding.
                 let flushed = tokio::task::spawn_blocking(|| std::io::stderr().lock().flush()).await;
                 if matches!(flushed, Ok(Ok(()))) {
-                    last.store(begun.elapsed().as_secs(), Ordering::Relaxed);
+                    last.store(started.elapsed().as_secs(), Ordering::Relaxed);
                 }
-                tokio::time::sleep(LOG_RHYTHM).await;
+                tokio::time::sleep(LOG_INTERVAL).await;
             }
         }
     });
     health.add("log", Scope::Live, move || {
-        let age = begun.elapsed().saturating_sub(Duration::from_secs(written.load(Ordering::Relaxed)));
+        let age = started.elapsed().saturating_sub(Duration::from_secs(written.load(Ordering::Relaxed)));
         async move { if age < LOG_TIMEOUT { Ok(()) } else { Err("logging blocked".to_owned()) } }
     });
 }
 
 /// Checks that the store responds in time.
-fn store(health: &Health, name: &str, scope: Scope, client: &Client, patience: Duration) {
+fn store(health: &Health, name: &str, scope: Scope, client: &Client, timeout: Duration) {
     let client = client.clone();
     health.add(name, scope, move || {
         let client = client.clone();
         async move {
-            let asked = client.get(compactor::KEY, Instant::now() + patience).await;
-            asked.map(|_| ()).map_err(|error| error.to_string())
+            let requested = client.get(compactor::KEY, Instant::now() + timeout).await;
+            requested.map(|_| ()).map_err(|error| error.to_string())
         }
     });
 }
 
 /// Checks that the watch cache has completed its initial sync.
-pub(crate) fn filled(health: &Health, name: &str, scope: Scope, cache: &Cache) {
+pub(crate) fn cache_synced(health: &Health, name: &str, scope: Scope, cache: &Cache) {
     let cache = cache.clone();
     health.add(name, scope, move || {
         let synced = cache.head().synced;
-        async move { if synced { Ok(()) } else { Err("the watch cache is not filled yet".to_owned()) } }
+        async move { if synced { Ok(()) } else { Err("the watch cache has not synced yet".to_owned()) } }
     });
 }

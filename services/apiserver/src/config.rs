@@ -28,9 +28,9 @@ use enabled::EnabledArgs;
 use crate::error::Error;
 
 /// The maximum lifetime that can be requested for a service account token.
-const LONGEST_TOKEN: Duration = Duration::from_secs(1 << 32);
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(1 << 32);
 
-/// What the API server is started with.
+/// The API server's flags.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "trireme-apiserver", version, about = "Kubernetes API server")]
 pub struct Config {
@@ -89,10 +89,10 @@ pub struct Config {
     /// The port of the gRPC listener; 0 picks a free one.
     #[arg(long, default_value_t = 6444)]
     pub(crate) resources_port: u16,
-    /// How clients are met.
+    /// Connection and serving flags.
     #[command(flatten)]
     pub(crate) listeners: ListenerArgs,
-    /// What there is for them.
+    /// Feature gates and enabled APIs.
     #[command(flatten)]
     pub(crate) enabled: EnabledArgs,
 
@@ -102,7 +102,7 @@ pub struct Config {
     /// Treat requests without credentials as system:anonymous. Enabled by default.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) anonymous_auth: Option<bool>,
-    /// Who else says whose a token is.
+    /// OpenID Connect and token webhook flags.
     #[command(flatten)]
     pub(crate) tokens: TokenArgs,
     /// Public keys for verifying service account tokens.
@@ -126,7 +126,7 @@ pub struct Config {
     /// Token audiences that identify the API server. Defaults to the issuers.
     #[arg(long, value_delimiter = ',')]
     pub(crate) api_audiences: Vec<String>,
-    /// Who is asked whether a request is allowed.
+    /// Authorization flags.
     #[command(flatten)]
     pub(crate) authorization: AuthorizationArgs,
 
@@ -230,19 +230,19 @@ pub struct Config {
     #[arg(long, default_value_t = 200)]
     pub(crate) max_mutating_requests_inflight: usize,
 
-    /// What is recorded of requests.
+    /// Audit flags.
     #[command(flatten)]
     pub(crate) audit: AuditArgs,
-    /// How the bus is reached.
+    /// Bus connection flags.
     #[command(flatten)]
     pub(crate) bus: BusArgs,
     /// Maximum age of a write whose trace a reaction still joins.
     #[arg(long, default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
 
-    /// Flags of upstream's without effect.
+    /// Upstream flags that are accepted and ignored.
     #[command(flatten)]
-    #[allow(dead_code, reason = "nobody looks at them")]
+    #[allow(dead_code, reason = "the flags are accepted and ignored")]
     pub(crate) accepted: AcceptedArgs,
     /// Flags that every service has.
     #[command(flatten)]
@@ -252,9 +252,9 @@ pub struct Config {
 /// How the endpoints of the kubernetes Service are maintained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum EndpointReconciler {
-    /// Each server for itself, as long as its identity's Lease lives.
+    /// Each server is an endpoint for as long as it renews its identity Lease.
     Lease,
-    /// Not this server.
+    /// This server does not maintain the endpoints.
     None,
 }
 
@@ -270,13 +270,13 @@ impl Config {
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.enable_priority_and_fairness && self.inflight() == 0 {
             let both = "--max-requests-inflight and --max-mutating-requests-inflight";
-            return Err(Error::Flag(format!("{both} must add up to something positive")));
+            return Err(Error::Flag(format!("{both} must add up to a positive number")));
         }
         self.enabled.check(self.enable_priority_and_fairness).map_err(Error::Flag)?;
-        let longest = self.service_account_max_token_expiration;
-        if !longest.is_zero() && !(Duration::from_secs(3600)..=LONGEST_TOKEN).contains(&longest) {
-            let why = "the service-account-max-token-expiration must be between 1 hour and 2^32 seconds";
-            return Err(Error::Flag(why.to_owned()));
+        let max_expiration = self.service_account_max_token_expiration;
+        if !max_expiration.is_zero() && !(Duration::from_secs(3600)..=MAX_TOKEN_LIFETIME).contains(&max_expiration) {
+            let reason = "the service-account-max-token-expiration must be between 1 hour and 2^32 seconds";
+            return Err(Error::Flag(reason.to_owned()));
         }
         match &self.service_account_jwks_uri {
             Some(uri) if !uri.is_empty() && !uri.starts_with("https://") => {
@@ -290,12 +290,12 @@ impl Config {
     /// signal.
     #[must_use]
     pub fn process(&self) -> CommonArgs {
-        let shutdown_timeout = self.common.shutdown_timeout.saturating_add(self.afterlife());
+        let shutdown_timeout = self.common.shutdown_timeout.saturating_add(self.shutdown_period());
         CommonArgs { shutdown_timeout, ..self.common.clone() }
     }
 
     /// The maximum time that the server keeps serving after a termination signal.
-    pub(crate) fn afterlife(&self) -> Duration {
+    pub(crate) fn shutdown_period(&self) -> Duration {
         let drain = if self.listeners.shutdown_send_retry_after { self.request_timeout } else { Duration::ZERO };
         self.listeners.shutdown_delay_duration.saturating_add(drain)
     }
@@ -316,16 +316,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fairness_needs_something_to_share() {
+    fn fairness_needs_a_positive_inflight_limit() {
         let none = ["trireme-apiserver", "--max-requests-inflight=0", "--max-mutating-requests-inflight=0"];
-        let why = Config::try_parse_from(none).unwrap().check().unwrap_err().to_string();
-        assert!(why.contains("must add up to something positive"), "{why}");
+        let reason = Config::try_parse_from(none).unwrap().check().unwrap_err().to_string();
+        assert!(reason.contains("must add up to a positive number"), "{reason}");
         let plain = none.into_iter().chain(["--enable-priority-and-fairness=false"]);
         Config::try_parse_from(plain).unwrap().check().unwrap();
     }
 
     #[test]
-    fn flags_are_upstreams() {
+    fn flags_match_upstream() {
         let config = Config::try_parse_from([
             "trireme-apiserver",
             "--etcd-servers=https://a:2379,https://b:2379",
@@ -374,7 +374,7 @@ mod tests {
     ];
 
     #[test]
-    fn kubeadms_flags_are_taken() {
+    fn accepts_kubeadm_flags() {
         let config = Config::try_parse_from(KUBEADM).unwrap();
         config.check().unwrap();
         assert!(config.enable_bootstrap_token_auth && config.allow_privileged);

@@ -13,7 +13,7 @@ use crate::error::Error;
 pub(crate) fn read(path: &Path) -> Result<Value, Error> {
     let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
     let parsed = codec::parse(Format::Yaml, &text);
-    parsed.map(|parsed| parsed.value).map_err(|error| Error::File { path: path.to_owned(), why: error.to_string() })
+    parsed.map(|parsed| parsed.value).map_err(|error| Error::File { path: path.to_owned(), reason: error.to_string() })
 }
 
 /// Parses a document of this kind in one of these versions, rejecting duplicate and unknown fields.

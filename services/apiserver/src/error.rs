@@ -18,7 +18,7 @@ pub(crate) enum Error {
     TooLarge,
     /// The store rejected the request.
     #[error("store rejected the request: {:?}: {}", .0.code(), .0.message())]
-    Refused(#[source] Box<tonic::Status>),
+    Rejected(#[source] Box<tonic::Status>),
     /// A store server's address is invalid.
     #[error("--etcd-servers {url}: {source}")]
     Server {
@@ -40,7 +40,7 @@ pub(crate) enum Error {
     #[error("transaction failed although its comparisons hold")]
     Unexplained,
     /// The bus can't be used.
-    #[error("the bus: {0}")]
+    #[error("bus error: {0}")]
     Bus(#[from] trireme_bus::Error),
     /// The requested revision has been compacted.
     #[error("the required revision has been compacted")]
@@ -60,12 +60,12 @@ pub(crate) enum Error {
         source: ValueError,
     },
     /// A read would include an object that was unreadable when the cache received it.
-    #[error("stored value of {key}: {why}")]
+    #[error("stored value of {key}: {reason}")]
     Unreadable {
         /// The key.
         key: String,
         /// The error reported at that time.
-        why: String,
+        reason: String,
     },
     /// A configuration file cannot be read.
     #[error("{path}: {source}", path = path.display())]
@@ -76,12 +76,12 @@ pub(crate) enum Error {
         source: std::io::Error,
     },
     /// A configuration file is invalid.
-    #[error("{path}: {why}", path = path.display())]
+    #[error("{path}: {reason}", path = path.display())]
     File {
         /// The file.
         path: PathBuf,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// A flag is invalid.
     #[error("{0}")]
@@ -100,7 +100,7 @@ pub(crate) enum Error {
     Stopped(&'static str),
 }
 
-/// What is wrong with a stored value.
+/// An error in a stored value.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ValueError {
     /// It is not valid JSON.
@@ -122,10 +122,10 @@ pub(crate) enum ValueError {
     },
     /// It does not match its kind's schema.
     #[error("{0}")]
-    Misfit(#[source] Box<Status>),
+    SchemaMismatch(#[source] Box<Status>),
     /// It is encrypted, and no provider can decrypt it.
     #[error("value is encrypted with a key that is not configured")]
-    Sealed,
+    NoProvider,
     /// It should be encrypted, but is not.
     #[error("no matching prefix found: value is not encrypted and the identity provider is not configured")]
     Plain,
@@ -146,9 +146,9 @@ impl Error {
     /// The Status returned to the client.
     pub(crate) fn status(&self) -> Status {
         match self {
-            Self::StoreTimeout(why) => {
-                tracing::debug!(%why, "store request timed out");
-                overdue()
+            Self::StoreTimeout(reason) => {
+                tracing::debug!(%reason, "store request timed out");
+                timed_out()
             }
             Self::Compacted => Status::expired("The resourceVersion for the provided list is too old."),
             Self::TooLarge => Status::failure(500, Reason::Unknown, TOO_LARGE),
@@ -158,7 +158,7 @@ impl Error {
 }
 
 /// The Status for a request that timed out.
-pub(crate) fn overdue() -> Status {
+pub(crate) fn timed_out() -> Status {
     Status::timeout("request did not complete within requested timeout - context deadline exceeded", 0)
 }
 

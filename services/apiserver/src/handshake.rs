@@ -67,8 +67,8 @@ impl Handshake {
     /// Builds the settings from the flags. Certificates are reloaded when their files change.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
-            let why = "--tls-cert-file and --tls-private-key-file are needed (`trireme pki` makes them)";
-            return Err(Error::Flag(why.to_owned()));
+            let reason = "--tls-cert-file and --tls-private-key-file are required (`trireme pki` generates them)";
+            return Err(Error::Flag(reason.to_owned()));
         };
         let listeners = &config.listeners;
         let mut versions = vec![&version::TLS13];
@@ -86,7 +86,7 @@ impl Handshake {
     pub(crate) fn server(&self, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
-            .map_err(|why| Error::Flag(format!("--tls-cipher-suites, --tls-curve-preferences: {why}")))?;
+            .map_err(|reason| Error::Flag(format!("--tls-cipher-suites, --tls-curve-preferences: {reason}")))?;
         let mut config = builder
             // The client certificate is verified later, during authentication.
             .with_client_cert_verifier(tls::any_client())
@@ -139,10 +139,10 @@ fn named(listeners: &ListenerArgs) -> Result<HashMap<String, Arc<dyn ResolvesSer
 
 /// The names in a certificate.
 fn names(path: &Path) -> Result<Vec<String>, Error> {
-    let bad = |why: String| Error::File { path: path.to_owned(), why };
-    let certificate = CertificateDer::from_pem_file(path).map_err(|why| bad(why.to_string()))?;
-    let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).map_err(|why| bad(why.to_string()))?;
-    let alternative = parsed.subject_alternative_name().map_err(|why| bad(why.to_string()))?;
+    let bad = |reason: String| Error::File { path: path.to_owned(), reason };
+    let certificate = CertificateDer::from_pem_file(path).map_err(|reason| bad(reason.to_string()))?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).map_err(|reason| bad(reason.to_string()))?;
+    let alternative = parsed.subject_alternative_name().map_err(|reason| bad(reason.to_string()))?;
     let mut names = vec![Peer::from_certificate(&certificate)?.common_name];
     for name in alternative.iter().flat_map(|alternative| &alternative.value.general_names) {
         if let GeneralName::DNSName(name) = name {
@@ -182,9 +182,9 @@ mod tests {
     fn files(names: &[&str]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         for name in names {
-            let made = rcgen::generate_simple_self_signed(vec![(*name).to_owned()]).unwrap();
-            std::fs::write(dir.path().join(format!("{name}.crt")), made.cert.pem()).unwrap();
-            std::fs::write(dir.path().join(format!("{name}.key")), made.signing_key.serialize_pem()).unwrap();
+            let created = rcgen::generate_simple_self_signed(vec![(*name).to_owned()]).unwrap();
+            std::fs::write(dir.path().join(format!("{name}.crt")), created.cert.pem()).unwrap();
+            std::fs::write(dir.path().join(format!("{name}.key")), created.signing_key.serialize_pem()).unwrap();
         }
         dir
     }
@@ -228,8 +228,8 @@ mod tests {
         let (accepted, connected) = tokio::join!(accepting, connecting);
         let (_server, connected) = (accepted.ok()?, connected.ok()?);
         let session = connected.get_ref().1;
-        let shown = &session.peer_certificates().unwrap()[0];
-        let (_, parsed) = x509_parser::parse_x509_certificate(shown).unwrap();
+        let rendered = &session.peer_certificates().unwrap()[0];
+        let (_, parsed) = x509_parser::parse_x509_certificate(rendered).unwrap();
         let names = parsed.subject_alternative_name().unwrap().unwrap().value.general_names.iter();
         let names = names.map(|name| match name {
             GeneralName::DNSName(name) => (*name).to_owned(),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn versions_and_ciphers_are_those_of_the_flags() {
+    async fn flags_set_versions_and_ciphers() {
         let dir = files(&["own"]);
         let plain = handshake(&dir, &[]).unwrap();
         assert_eq!(shaken(&plain, &version::TLS12, "own").await.unwrap().0, ProtocolVersion::TLSv1_2);
@@ -257,8 +257,8 @@ mod tests {
             assert_eq!(shaken(&one, &version::TLS12, "own").await.unwrap().1, cipher);
             assert!(shaken(&one, &version::TLS13, "own").await.is_some());
         }
-        let refused = handshake(&dir, &["--tls-cipher-suites=x"]).err().unwrap();
-        assert_eq!(refused, "Cipher suite x not supported or doesn't exist");
+        let rejected = handshake(&dir, &["--tls-cipher-suites=x"]).err().unwrap();
+        assert_eq!(rejected, "Cipher suite x not supported or doesn't exist");
         let curve = handshake(&dir, &["--tls-curve-preferences=23"]).unwrap();
         assert!(shaken(&curve, &version::TLS13, "own").await.is_some());
         assert!(handshake(&dir, &["--tls-curve-preferences=7"]).unwrap().server(&["h2"]).is_err());
@@ -266,11 +266,11 @@ mod tests {
 
     /// Based on upstream's `TestServerRunWithSNI`.
     #[tokio::test]
-    async fn who_asks_for_a_name_gets_its_certificate() {
+    async fn sni_selects_the_certificate() {
         let dir = files(&["own", "a.example.com", "other"]);
         let flags = ["--tls-sni-cert-key=@a.example.com", "--tls-sni-cert-key=@other:*.example.com,b.test"];
         let server = handshake(&dir, &flags).unwrap();
-        for (asked, shown) in [
+        for (requested, rendered) in [
             ("a.example.com", "a.example.com"),
             ("A.Example.com", "a.example.com"),
             ("c.example.com", "other"),
@@ -278,7 +278,7 @@ mod tests {
             ("c.b.test", "own"),
             ("x.y.example.com", "own"),
         ] {
-            assert_eq!(shaken(&server, &version::TLS13, asked).await.unwrap().2, [shown], "{asked}");
+            assert_eq!(shaken(&server, &version::TLS13, requested).await.unwrap().2, [rendered], "{requested}");
         }
     }
 }

@@ -12,7 +12,7 @@ pub(crate) fn is_mirror(pod: &Value) -> bool {
 
 /// The path to the Pod or Pod template in an object, that is, to the parent of its `metadata` and `spec`.
 #[must_use]
-pub(crate) fn way(group: &str, plural: &str) -> Option<&'static [&'static str]> {
+pub(crate) fn pod_path(group: &str, plural: &str) -> Option<&'static [&'static str]> {
     match (group, plural) {
         ("", "pods") => Some(&[]),
         ("", "podtemplates") => Some(&["template"]),

@@ -20,7 +20,7 @@ use crate::flowcontrol::Controller;
 use crate::handshake::Handshake;
 use crate::pipeline::Engine;
 use crate::pipeline::audit::Audit;
-use crate::pipeline::engine::Foundation;
+use crate::pipeline::engine::EngineConfig;
 use crate::pipeline::limit::{Limits, Pools};
 use crate::rest::{Draining, Middleware};
 use crate::shutdown_delay::ShutdownDelay;
@@ -36,43 +36,43 @@ const BACKLOG: u32 = 4096;
 /// Runs the API server until shutdown is requested, and then for the delay that its flags specify.
 pub async fn run(config: Config, service: trireme_service::Context) -> anyhow::Result<()> {
     config.check()?;
-    let (asked, leaving) = (service.shutdown.clone(), Draining::default());
-    if config.afterlife().is_zero() {
-        return serve(config, service, asked, leaving).await;
+    let (shutdown_requested, draining) = (service.shutdown.clone(), Draining::default());
+    if config.shutdown_period().is_zero() {
+        return serve(config, service, shutdown_requested, draining).await;
     }
-    let lasting = ShutdownDelay::new(&service, &config, leaving.clone());
-    let served = serve(config, lasting.service.clone(), asked, leaving).await;
+    let lasting = ShutdownDelay::new(&service, &config, draining.clone());
+    let served = serve(config, lasting.service.clone(), shutdown_requested, draining).await;
     lasting.end().await.and(served)
 }
 
-/// Serves until `service` shuts down. `asked` is cancelled when the process is asked to stop, which may be earlier.
+/// Serves until `service` shuts down. `shutdown_requested` is cancelled when the process is asked to stop, which may be earlier.
 async fn serve(
     config: Config,
     service: trireme_service::Context,
-    asked: CancellationToken,
-    leaving: Draining,
+    shutdown_requested: CancellationToken,
+    draining: Draining,
 ) -> anyhow::Result<()> {
     let config = Arc::new(config);
     let kinds = Registry::builtin();
     let client = Client::new(&config)?;
-    let sealing = match &config.encryption_provider_config {
+    let encryption = match &config.encryption_provider_config {
         Some(path) => Encryption::load(path)?,
         None => Encryption::default(),
     };
     let root: Arc<str> = config.etcd_prefix.trim_end_matches('/').into();
     let tasks = &service.tasks;
-    for kms in sealing.plugins() {
+    for kms in encryption.plugins() {
         // Check once before any read or write. A plugin that starts later is detected later.
         kms.check().await;
         let kms = kms.clone();
-        tasks.supervise(format!("KMS plugin {}", kms.name()), move || kms.clone().keep());
+        tasks.supervise(format!("KMS plugin {}", kms.name()), move || kms.clone().poll());
     }
 
     let disabled = config.enabled.unserved(kinds).map_err(Error::Flag)?;
     let cached = BuiltinKinds { all: kinds, disabled, internal: reservation_kind(kinds).into_iter().collect() };
-    let (cache, feeds) = Cache::start(cached, root.clone(), sealing.clone());
-    let (reads, asking) = ReadIndex::new(client.clone());
-    tasks.spawn_until_shutdown("read index", OnPanic::Shutdown, asking);
+    let (cache, feeds) = Cache::start(cached, root.clone(), encryption.clone());
+    let (reads, read_index_task) = ReadIndex::new(client.clone());
+    tasks.spawn_until_shutdown("read index", OnPanic::Shutdown, read_index_task);
     follow_store(&config, tasks, &client, &root, &reads, feeds).await?;
     let compact = (client.clone(), config.etcd_compaction_interval);
     tasks.supervise("compactor", move || compactor::run(compact.0.clone(), compact.1));
@@ -82,13 +82,13 @@ async fn serve(
     let listeners = Arc::new(audited.clone().drop_guard());
     let reader = CacheReader { cache: cache.clone(), root: root.clone() };
     let audit = Audit::open(&config.audit, &Clients::new(Arc::new(reader)), tasks, &audited)?;
-    let (limits, keeper) = limits(&config);
-    let engine = Engine::new(Foundation {
+    let (limits, controller) = limits(&config);
+    let engine = Engine::new(EngineConfig {
         root,
         client: client.clone(),
         cache: cache.clone(),
         reads,
-        sealing,
+        encryption,
         event_ttl: config.event_ttl,
         event_lease_reuse: Duration::from_secs(config.lease_reuse_duration_seconds),
         livez_grace: config.listeners.livez_grace_period,
@@ -112,32 +112,33 @@ async fn serve(
     let config = Arc::new(Config { secure_port, ..(*config).clone() });
     checks::install(&service.health, tasks, &client, &engine, &config);
     let handshake = Handshake::new(&config)?;
-    let connect = assembly::equip(&engine, &config, tasks, asked)?;
-    if let Some(keeper) = keeper {
+    let connect = assembly::install_parts(&engine, &config, tasks, shutdown_requested)?;
+    if let Some(controller) = controller {
         tasks.spawn_until_shutdown(
             "priority and fairness",
             OnPanic::Shutdown,
-            keeper.run(Arc::new(engine.clone()), engine.reader.clone()),
+            controller.run(Arc::new(engine.clone()), engine.reader.clone()),
         );
     }
 
     let grpc = grpc::Listener::new(engine.clone(), resources, handshake.server(tls::ALPN_H2)?)?;
-    let spoken: &[&str] = if config.listeners.disable_http2_serving { &["http/1.1"] } else { tls::ALPN_HTTP };
-    let (https, around) = (handshake.server(spoken)?, Middleware::new(&config.listeners, leaving));
-    let door = rest::Listener::open(engine.clone(), connect, listener, &https, around, config.common.worker_threads)?;
-    tracing::info!(https = %door.address, resources = %grpc.address, "the API server is listening");
+    let protocols: &[&str] = if config.listeners.disable_http2_serving { &["http/1.1"] } else { tls::ALPN_HTTP };
+    let (https, middleware) = (handshake.server(protocols)?, Middleware::new(&config.listeners, draining));
+    let rest_listener =
+        rest::Listener::open(engine.clone(), connect, listener, &https, middleware, config.common.worker_threads)?;
+    tracing::info!(https = %rest_listener.address, resources = %grpc.address, "the API server is listening");
     let shutdown = service.shutdown.clone();
-    let kept = listeners.clone();
+    let retained = listeners.clone();
     tasks.spawn("resources", OnPanic::Shutdown, async move {
-        let _kept = kept;
+        let _kept = retained;
         if let Err(error) = grpc.run(shutdown).await {
             tracing::error!(%error, "the gRPC listener failed");
         }
     });
-    let handle = door.handle.clone();
+    let handle = rest_listener.handle.clone();
     let shutdown = service.shutdown.clone();
     tokio::select! {
-        ended = door.running => ended.context("the HTTPS door failed"),
+        ended = rest_listener.running => ended.context("the HTTPS listener failed"),
         () = async move {
             shutdown.cancelled().await;
             // Watches never end by themselves, so the listener waits for the other requests and then closes.
@@ -176,8 +177,8 @@ async fn follow_store(
 /// Returns the request limits, and their controller if API objects configure them.
 fn limits(config: &Config) -> (Limits, Option<Controller>) {
     if config.enable_priority_and_fairness {
-        let (control, keeper) = Controller::new(config.inflight());
-        return (Limits::Fair(control), Some(keeper));
+        let (control, controller) = Controller::new(config.inflight());
+        return (Limits::Fair(control), Some(controller));
     }
     (Limits::Plain(Pools::new(config.max_requests_inflight, config.max_mutating_requests_inflight)), None)
 }
@@ -201,7 +202,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_is_shared_by_those_who_agree() {
+    async fn port_is_shared_only_if_permitted() {
         let first = listen("127.0.0.1:0".parse().unwrap(), true).unwrap();
         let address = first.local_addr().unwrap();
         assert!(listen(address, false).is_err());

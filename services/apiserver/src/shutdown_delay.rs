@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::rest::Draining;
 
 /// How long tasks have to exit after the server.
-const LAST_TASKS: Duration = Duration::from_secs(5);
+const TASK_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The context of a server with a shutdown delay. Only `/readyz` reflects a termination signal immediately.
 pub(crate) struct ShutdownDelay {
@@ -23,17 +23,17 @@ pub(crate) struct ShutdownDelay {
 
 impl ShutdownDelay {
     /// Derives the context from the process's own.
-    pub(crate) fn new(process: &Context, config: &Config, leaving: Draining) -> Self {
+    pub(crate) fn new(process: &Context, config: &Config, draining: Draining) -> Self {
         let shutdown = CancellationToken::new();
-        let (asked, ended) = (process.shutdown.clone(), shutdown.clone());
-        let (delay, patience) = (config.listeners.shutdown_delay_duration, config.request_timeout);
-        let refuses = config.listeners.shutdown_send_retry_after;
+        let (shutdown_requested, ended) = (process.shutdown.clone(), shutdown.clone());
+        let (delay, drain_timeout) = (config.listeners.shutdown_delay_duration, config.request_timeout);
+        let rejects = config.listeners.shutdown_send_retry_after;
         process.tasks.spawn("shutdown delay", OnPanic::Shutdown, async move {
             let last = async {
-                asked.cancelled().await;
+                shutdown_requested.cancelled().await;
                 tracing::info!("delaying shutdown for {delay:?}");
                 sleep(delay).await;
-                if refuses && timeout(patience, leaving.begin()).await.is_err() {
+                if rejects && timeout(drain_timeout, draining.begin()).await.is_err() {
                     tracing::warn!("some requests did not finish in time");
                 }
             };
@@ -51,7 +51,7 @@ impl ShutdownDelay {
     pub(crate) async fn end(self) -> anyhow::Result<()> {
         let Context { shutdown, tasks, .. } = self.service;
         shutdown.cancel();
-        for name in tasks.finish(LAST_TASKS).await {
+        for name in tasks.finish(TASK_EXIT_TIMEOUT).await {
             tracing::warn!(task = name, "task did not finish in time");
         }
         tasks.failure().map_or(Ok(()), |failure| Err(anyhow::anyhow!(failure)))

@@ -26,12 +26,12 @@ const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGrou
 
 /// The identity in a connection's client certificate.
 #[derive(Clone)]
-struct Shown(String);
+struct ClientCertificate(String);
 
 /// An API server with one resource and only the features of Kubernetes 1.17.
 async fn wardle(http: HttpRequest, body: Bytes) -> HttpResponse {
     let flunders = format!("{GROUP}/namespaces/a/flunders");
-    let answer = match http.path() {
+    let response = match http.path() {
         GROUP | OLDER => {
             let flunder = json!({"name": "flunders", "singularName": "", "namespaced": true, "kind": "Flunder", "verbs": ["get"]});
             json!({"kind": "APIResourceList", "groupVersion": "wardle.example.com/v1alpha1", "resources": [flunder]})
@@ -59,12 +59,12 @@ async fn wardle(http: HttpRequest, body: Bytes) -> HttpResponse {
         path if path == flunders => {
             let headers = http.headers().iter().map(|(name, value)| json!([name.as_str(), value.to_str().unwrap()]));
             let headers: Vec<Value> = headers.collect();
-            let shown = http.conn_data::<Shown>().map(|shown| shown.0.clone());
-            json!({"headers": headers, "shown": shown, "body": String::from_utf8_lossy(&body), "query": http.query_string()})
+            let rendered = http.conn_data::<ClientCertificate>().map(|rendered| rendered.0.clone());
+            json!({"headers": headers, "shown": rendered, "body": String::from_utf8_lossy(&body), "query": http.query_string()})
         }
         _ => return HttpResponse::NotFound().finish(),
     };
-    HttpResponse::Ok().json(answer)
+    HttpResponse::Ok().json(response)
 }
 
 /// Serves it on a port, with a certificate for its Service's name.
@@ -86,7 +86,7 @@ fn serve(dir: &Path, front_proxies: Authorities) -> (u16, Vec<u8>, ServerHandle)
     let note = |io: &dyn std::any::Any, data: &mut Extensions| {
         let stream = io.downcast_ref::<TlsStream<TcpStream>>().unwrap();
         if let Some(certificate) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
-            data.insert(Shown(tls::Peer::from_certificate(certificate).unwrap().common_name));
+            data.insert(ClientCertificate(tls::Peer::from_certificate(certificate).unwrap().common_name));
         }
     };
     let server = HttpServer::new(|| App::new().default_service(web::to(wardle)))
@@ -103,26 +103,26 @@ fn serve(dir: &Path, front_proxies: Authorities) -> (u16, Vec<u8>, ServerHandle)
 }
 
 async fn condition(cluster: &Cluster, reason: &str) -> Value {
-    let look = async || {
+    let poll = async || {
         let found = cluster.get(SERVICE).await.json();
         // There is no condition before the first availability check.
         Some(found["status"]["conditions"][0].clone()).filter(|condition| condition["reason"] == reason)
     };
-    cluster.found(reason, look).await
+    cluster.wait_for(reason, poll).await
 }
 
 /// The group's version in the aggregated discovery document.
 async fn listed(cluster: &Cluster, freshness: &str) -> Value {
-    let look = async || {
+    let poll = async || {
         let list = cluster.send("GET", "/apis", &[("accept", AGGREGATED)], "").await.json();
         let group = list["items"].as_array()?.iter().find(|item| item["metadata"]["name"] == "wardle.example.com")?;
         Some(group["versions"][0].clone()).filter(|version| version["freshness"] == freshness)
     };
-    cluster.found(freshness, look).await
+    cluster.wait_for(freshness, poll).await
 }
 
 #[tokio::test]
-async fn another_server_answers_for_its_group() {
+async fn aggregated_server_serves_its_group() {
     let mut cluster = Cluster::new();
     let pki = Pki::open(&cluster.pki("")).unwrap();
     let front = pki.issue(&Identity::front_proxy_client()).unwrap();
@@ -135,7 +135,7 @@ async fn another_server_answers_for_its_group() {
     cluster.ready().await;
     let (port, ca, server) = serve(cluster.dir.path(), Authorities::from_file(authority).unwrap());
     cluster.namespace("a").await;
-    let made = cluster
+    let created = cluster
         .post(SERVICES, &json!({
             "metadata": {"name": "v1alpha1.wardle.example.com"},
             "spec": {
@@ -145,14 +145,14 @@ async fn another_server_answers_for_its_group() {
             },
         }))
         .await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    assert_eq!(created.status, 201, "{}", created.text);
     let missing = condition(&cluster, "ServiceNotFound").await;
     assert_eq!(
         (&missing["status"], &missing["message"]),
         (&json!("False"), &json!("service/api in \"a\" is not present"))
     );
-    let refused = cluster.get(&format!("{GROUP}/namespaces/a/flunders")).await;
-    assert_eq!((refused.status, refused.text.as_str()), (503, "service unavailable\n"));
+    let rejected = cluster.get(&format!("{GROUP}/namespaces/a/flunders")).await;
+    assert_eq!((rejected.status, rejected.text.as_str()), (503, "service unavailable\n"));
 
     let service = json!({"metadata": {"name": "api"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
     cluster.post("/api/v1/namespaces/a/services", &service).await;
@@ -163,17 +163,17 @@ async fn another_server_answers_for_its_group() {
 
     let flunders = format!("{GROUP}/namespaces/a/flunders");
     let moved = cluster.get(&format!("{flunders}?moved=true")).await;
-    let why = "the backend attempted to redirect this request, which is not permitted";
-    assert_eq!((moved.status, moved.text.as_str()), (502, why));
+    let reason = "the backend attempted to redirect this request, which is not permitted";
+    assert_eq!((moved.status, moved.text.as_str()), (502, reason));
     let forged = [("x-remote-user", "eve"), ("x-remote-extra-scope", "all")];
-    let told = cluster.send("POST", &format!("{flunders}?dryRun=All"), &forged, "{\"a\": 1}").await;
-    assert_eq!(told.headers["content-type"], "application/json");
-    let told = told.json();
+    let reported = cluster.send("POST", &format!("{flunders}?dryRun=All"), &forged, "{\"a\": 1}").await;
+    assert_eq!(reported.headers["content-type"], "application/json");
+    let reported = reported.json();
     assert_eq!(
-        (&told["shown"], &told["body"], &told["query"]),
+        (&reported["shown"], &reported["body"], &reported["query"]),
         (&json!("front-proxy-client"), &json!("{\"a\": 1}"), &json!("dryRun=All"))
     );
-    let headers = told["headers"].as_array().unwrap();
+    let headers = reported["headers"].as_array().unwrap();
     let all = |name: &str| -> Vec<&Value> {
         headers.iter().filter(|header| header[0] == name).map(|header| &header[1]).collect()
     };
@@ -197,10 +197,10 @@ async fn another_server_answers_for_its_group() {
         let url = index["paths"][&OLDER[1..]]["serverRelativeURL"].as_str()?.to_owned();
         Some(cluster.get(&url).await.json())
     };
-    let document = cluster.found("a document that is made of the older one", document).await;
-    let answer = &document["paths"][format!("{OLDER}/flunders")]["get"]["responses"]["200"]["content"];
+    let document = cluster.wait_for("a document converted from Swagger", document).await;
+    let response = &document["paths"][format!("{OLDER}/flunders")]["get"]["responses"]["200"]["content"];
     let flunder = json!({"$ref": "#/components/schemas/Flunder"});
-    assert_eq!(answer["application/json"]["schema"], flunder, "{document}");
+    assert_eq!(response["application/json"]["schema"], flunder, "{document}");
     cluster.delete(&format!("{SERVICES}/v1.wardle.example.com")).await;
     let swagger = cluster.get("/openapi/v2").await.json();
     assert!(swagger["paths"][&flunders].is_object() && swagger["definitions"]["Flunder"].is_object());
@@ -215,8 +215,8 @@ async fn another_server_answers_for_its_group() {
         (seats >= 2.0).then_some(())
     };
     tokio::select! {
-        answer = cluster.get(&slow) => panic!("{}", answer.text),
-        () = cluster.found("the seat of a request that is passed on", two) => {}
+        response = cluster.get(&slow) => panic!("{}", response.text),
+        () = cluster.wait_for("the seat of a request that is passed on", two) => {}
     }
 
     tokio::time::timeout(Duration::from_secs(10), server.stop(false)).await.unwrap();
@@ -226,12 +226,12 @@ async fn another_server_answers_for_its_group() {
     assert_eq!(listed(&cluster, "Stale").await["resources"][0]["resource"], "flunders");
     cluster.delete(SERVICE).await;
     let gone = async || (cluster.get("/apis/wardle.example.com").await.status == 404).then_some(());
-    cluster.found("the group is gone", gone).await;
+    cluster.wait_for("the group is gone", gone).await;
     assert_eq!(cluster.get(&flunders).await.status, 404);
 }
 
 #[tokio::test]
-async fn own_groups_have_api_services() {
+async fn local_groups_have_api_services() {
     let cluster = Cluster::start().await;
     let apps = cluster.get(&format!("{SERVICES}/v1.apps")).await.json();
     assert_eq!(apps["metadata"]["labels"], json!({"kube-aggregator.kubernetes.io/automanaged": "onstart"}));
@@ -246,10 +246,13 @@ async fn own_groups_have_api_services() {
     let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     cluster.post(definitions, &definition).await;
     let own = format!("{SERVICES}/v1.example.com");
-    let look = async || Some(cluster.get(&own).await).filter(|found| found.status == 200);
-    let made = cluster.found("the APIService", look).await.json();
-    assert_eq!(made["metadata"]["labels"], json!({"kube-aggregator.kubernetes.io/automanaged": "true"}));
-    assert_eq!((&made["spec"]["groupPriorityMinimum"], &made["spec"]["versionPriority"]), (&json!(1000), &json!(100)));
+    let poll = async || Some(cluster.get(&own).await).filter(|found| found.status == 200);
+    let created = cluster.wait_for("the APIService", poll).await.json();
+    assert_eq!(created["metadata"]["labels"], json!({"kube-aggregator.kubernetes.io/automanaged": "true"}));
+    assert_eq!(
+        (&created["spec"]["groupPriorityMinimum"], &created["spec"]["versionPriority"]),
+        (&json!(1000), &json!(100))
+    );
     cluster.delete(&format!("{definitions}/foos.example.com")).await;
-    cluster.found("it goes", async || (cluster.get(&own).await.status == 404).then_some(())).await;
+    cluster.wait_for("its removal", async || (cluster.get(&own).await.status == 404).then_some(())).await;
 }

@@ -1,4 +1,4 @@
-//! What `--audit-policy-file` records of requests in the audit log.
+//! The audit events that `--audit-policy-file` selects.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ fn events(log: &Path, id: &str) -> Vec<(String, Value)> {
 }
 
 #[tokio::test]
-async fn a_policy_says_what_is_recorded() {
+async fn policy_selects_recorded_events() {
     let dir = tempfile::tempdir().unwrap();
     let (log, policy) = (dir.path().join("audit"), dir.path().join("policy.yaml"));
     std::fs::write(&policy, POLICY).unwrap();
@@ -37,16 +37,16 @@ async fn a_policy_says_what_is_recorded() {
             let events = events(&log, id);
             events.iter().map(|(stage, _)| stage.as_str()).eq(wanted.iter().copied()).then_some(events)
         };
-        cluster.found(&format!("{wanted:?} of {id}"), all).await
+        cluster.wait_for(&format!("{wanted:?} of {id}"), all).await
     };
 
     let secret = json!({"metadata": {"name": "s"}, "stringData": {"k": "v"}}).to_string();
     cluster.send("POST", "/api/v1/namespaces/a/secrets", &[("audit-id", "secret")], &secret).await;
     let map = json!({"metadata": {"name": "m"}, "data": {"k": "v"}}).to_string();
     assert_eq!(cluster.send("POST", &maps, &[("audit-id", "made")], &map).await.status, 201);
-    let made = stages("made", &["RequestReceived", "ResponseComplete"]).await;
-    assert!(made[0].1.get("responseStatus").is_none(), "{}", made[0].1);
-    let event = &made[1].1;
+    let created = stages("made", &["RequestReceived", "ResponseComplete"]).await;
+    assert!(created[0].1.get("responseStatus").is_none(), "{}", created[0].1);
+    let event = &created[1].1;
     assert_eq!(
         (&event["requestObject"]["data"], &event["responseObject"]["data"]),
         (&json!({"k": "v"}), &json!({"k": "v"}))
@@ -68,7 +68,7 @@ async fn a_policy_says_what_is_recorded() {
 }
 
 #[tokio::test]
-async fn a_webhook_has_an_event_before_its_answer_goes_out() {
+async fn webhook_receives_the_event_before_the_response() {
     let mut cluster = Cluster::new();
     let hook = Hook::start(|_, _| Some(json!({}))).await;
     let kubeconfig = cluster.dir.path().join("audit.kubeconfig");
@@ -78,7 +78,7 @@ async fn a_webhook_has_an_event_before_its_answer_goes_out() {
     cluster.start_api(&[&file, "--audit-webhook-mode=blocking"]);
     cluster.ready().await;
     assert_eq!(cluster.send("GET", "/version", &[("audit-id", "it")], "").await.status, 200);
-    let lists = hook.heard("/events");
+    let lists = hook.reviews("/events");
     let items = lists.iter().flat_map(|list| list["items"].as_array().unwrap());
     let stages: Vec<&Value> = items.filter(|event| event["auditID"] == "it").map(|event| &event["stage"]).collect();
     assert_eq!(stages, ["ResponseComplete"]);
@@ -87,7 +87,7 @@ async fn a_webhook_has_an_event_before_its_answer_goes_out() {
 
 /// The request may take effect even though the client disconnected.
 #[tokio::test]
-async fn who_does_not_wait_for_the_answer_is_recorded() {
+async fn disconnected_client_is_audited() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("audit");
     let cluster = Cluster::start_with(&[&format!("--audit-log-path={}", log.display())]).await;
@@ -103,21 +103,21 @@ async fn who_does_not_wait_for_the_answer_is_recorded() {
     assert_eq!(cluster.post(configurations, &configuration).await.status, 201);
     let map = json!({"metadata": {"name": "m"}}).to_string();
     tokio::select! {
-        answer = cluster.send("POST", &maps, &[("audit-id", "left")], &map) => panic!("{}", answer.text),
-        () = cluster.found("the question", async || (!hook.heard("/slow").is_empty()).then_some(())) => {}
+        response = cluster.send("POST", &maps, &[("audit-id", "left")], &map) => panic!("{}", response.text),
+        () = cluster.wait_for("the question", async || (!hook.reviews("/slow").is_empty()).then_some(())) => {}
     }
     let ended = async || events(&log, "left").into_iter().find(|(stage, _)| stage == "ResponseComplete");
-    let (_, event) = cluster.found("the event", ended).await;
+    let (_, event) = cluster.wait_for("the event", ended).await;
     assert_eq!((&event["verb"], &event["objectRef"]["name"]), (&json!("create"), &json!("m")));
 }
 
 #[tokio::test]
-async fn a_policy_that_is_none_is_refused_at_start() {
+async fn invalid_policy_fails_startup() {
     let dir = tempfile::tempdir().unwrap();
     let policy = dir.path().join("policy.yaml");
     std::fs::write(&policy, "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Full}]\n").unwrap();
     let mut cluster = Cluster::new();
     cluster.start_api(&[&format!("--audit-policy-file={}", policy.display())]);
-    let (in_order, log) = cluster.ended();
+    let (in_order, log) = cluster.wait_for_exit();
     assert!(!in_order && log.contains("rules[0].level: Unsupported value"), "{log}");
 }

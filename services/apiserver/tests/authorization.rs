@@ -11,7 +11,7 @@ fn file(authorizers: &Value) -> String {
 }
 
 #[tokio::test]
-async fn a_webhook_decides_with_others_as_the_file_says() {
+async fn webhook_joins_the_configured_chain() {
     let mut cluster = Cluster::new();
     let hook = Hook::start(|_, review| {
         let verb = &review["spec"]["resourceAttributes"]["verb"];
@@ -28,45 +28,45 @@ async fn a_webhook_decides_with_others_as_the_file_says() {
         "matchConditions": [{"expression": "request.user == 'alice'"}],
     });
     let (node, rbac) = (json!({"type": "Node", "name": "node"}), json!({"type": "RBAC", "name": "rbac"}));
-    let judge = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
-    std::fs::write(&configuration, file(&json!([node, judge, rbac]))).unwrap();
+    let validator = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
+    std::fs::write(&configuration, file(&json!([node, validator, rbac]))).unwrap();
     cluster.start_store();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
     cluster.ready().await;
     let maps = cluster.namespace("a").await;
 
-    let ask = async |user: &str, method: &str, path: &str| {
-        let answer = cluster.send(method, path, &[("impersonate-user", user)], "").await;
-        (answer.status, answer.message())
+    let request = async |user: &str, method: &str, path: &str| {
+        let response = cluster.send(method, path, &[("impersonate-user", user)], "").await;
+        (response.status, response.message())
     };
-    assert_eq!(ask("alice", "GET", &maps).await.0, 200);
+    assert_eq!(request("alice", "GET", &maps).await.0, 200);
     let one = format!("{maps}/x");
-    let refused = |user: &str, verb: &str, why: &str| {
-        let what = format!("resource \"configmaps\" in API group \"\" in the namespace \"a\"{why}");
+    let rejected = |user: &str, verb: &str, reason: &str| {
+        let what = format!("resource \"configmaps\" in API group \"\" in the namespace \"a\"{reason}");
         (403, format!("configmaps \"x\" is forbidden: User \"{user}\" cannot {verb} {what}"))
     };
-    assert_eq!(ask("alice", "DELETE", &one).await, refused("alice", "delete", ": so it is"));
-    assert_eq!(ask("alice", "GET", &one).await, refused("alice", "get", ": judge: so it is"));
-    assert_eq!(ask("bob", "GET", &one).await, refused("bob", "get", ""));
-    let reviews = hook.heard("/judge");
+    assert_eq!(request("alice", "DELETE", &one).await, rejected("alice", "delete", ": so it is"));
+    assert_eq!(request("alice", "GET", &one).await, rejected("alice", "get", ": judge: so it is"));
+    assert_eq!(request("bob", "GET", &one).await, rejected("bob", "get", ""));
+    let reviews = hook.reviews("/judge");
     assert!(reviews.iter().all(|review| review["spec"]["user"] == "alice"), "{reviews:?}");
-    let asked = json!({"namespace": "a", "verb": "list", "version": "v1", "resource": "configmaps"});
-    assert_eq!(reviews[0]["spec"]["resourceAttributes"], asked);
+    let requested = json!({"namespace": "a", "verb": "list", "version": "v1", "resource": "configmaps"});
+    assert_eq!(reviews[0]["spec"]["resourceAttributes"], requested);
     // The webhook's decision also applies to access reviews.
-    let question = json!({"user": "alice", "groups": ["system:authenticated"], "resourceAttributes": asked});
-    let review = cluster.post("/apis/authorization.k8s.io/v1/subjectaccessreviews", &json!({"spec": question})).await;
+    let query = json!({"user": "alice", "groups": ["system:authenticated"], "resourceAttributes": requested});
+    let review = cluster.post("/apis/authorization.k8s.io/v1/subjectaccessreviews", &json!({"spec": query})).await;
     assert_eq!(review.json()["status"], json!({"allowed": true, "reason": "so it is"}));
-    assert_eq!(hook.heard("/judge").len(), reviews.len());
+    assert_eq!(hook.reviews("/judge").len(), reviews.len());
 
     let all = json!({"type": "AlwaysAllow", "name": "alwaysallow"});
     std::fs::write(&configuration, file(&json!([node, rbac, all]))).unwrap();
-    let may = async || (ask("bob", "GET", &maps).await.0 == 200).then_some(());
-    cluster.found("the new authorizers", may).await;
+    let may = async || (request("bob", "GET", &maps).await.0 == 200).then_some(());
+    cluster.wait_for("the new authorizers", may).await;
 }
 
 /// A fail-open webhook times out at the deadline, which the client chooses. Upstream ends the request at that point.
 #[tokio::test]
-async fn nobody_outwaits_an_authorizer() {
+async fn slow_authorizer_does_not_outlast_the_deadline() {
     let mut cluster = Cluster::new();
     let hook = Hook::start(|_, _| None).await;
     let path = |name: &str| cluster.dir.path().join(name);
@@ -78,33 +78,34 @@ async fn nobody_outwaits_an_authorizer() {
         "matchConditionSubjectAccessReviewVersion": "v1",
         "matchConditions": [{"expression": "request.user == 'alice'"}],
     });
-    let judge = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
+    let validator = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
     let all = json!({"type": "AlwaysAllow", "name": "alwaysallow"});
-    std::fs::write(&configuration, file(&json!([judge, all]))).unwrap();
+    std::fs::write(&configuration, file(&json!([validator, all]))).unwrap();
     cluster.start_store();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
     cluster.ready().await;
-    let ask = async |user: &str| cluster.send("GET", "/version?timeout=1s", &[("impersonate-user", user)], "").await;
-    assert_eq!(ask("bob").await.status, 200);
-    let early = ask("alice").await;
+    let request =
+        async |user: &str| cluster.send("GET", "/version?timeout=1s", &[("impersonate-user", user)], "").await;
+    assert_eq!(request("bob").await.status, 200);
+    let early = request("alice").await;
     assert_eq!(early.status, 504, "{}", early.text);
-    assert!(!hook.heard("/judge").is_empty());
+    assert!(!hook.reviews("/judge").is_empty());
 }
 
 #[tokio::test]
-async fn a_file_that_is_wrong_is_refused_at_start() {
+async fn invalid_file_fails_startup() {
     let mut cluster = Cluster::new();
     let configuration = cluster.dir.path().join("authorization.yaml");
     std::fs::write(&configuration, file(&json!([]))).unwrap();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
-    let (in_order, log) = cluster.ended();
+    let (in_order, log) = cluster.wait_for_exit();
     assert!(!in_order && log.contains("at least one authorization mode must be defined"), "{log}");
 }
 
 /// As in kube-apiserver 1.37.2: a Role may not name URLs at all, but only a user who holds those permissions gets that
 /// error.
 #[tokio::test]
-async fn escalation_is_refused_before_a_role_is_validated() {
+async fn escalation_is_rejected_before_validation() {
     let cluster = Cluster::start().await;
     cluster.grant("alice", &json!({"apiGroups": ["*"], "resources": ["roles"], "verbs": ["create"]})).await;
     for (rule, status) in [
@@ -115,7 +116,7 @@ async fn escalation_is_refused_before_a_role_is_validated() {
     ] {
         let roles = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
         let role = json!({"metadata": {"name": "r"}, "rules": [rule]}).to_string();
-        let answer = cluster.send("POST", roles, &[("impersonate-user", "alice")], role).await;
-        assert_eq!(answer.status, status, "{}", answer.text);
+        let response = cluster.send("POST", roles, &[("impersonate-user", "alice")], role).await;
+        assert_eq!(response.status, status, "{}", response.text);
     }
 }

@@ -7,12 +7,12 @@ use serde_json::json;
 use crate::harness::Cluster;
 
 /// The time limit for the worst body, even on a slow machine. A quadratic algorithm would take minutes.
-const SOON: Duration = Duration::from_secs(50);
+const TIME_LIMIT: Duration = Duration::from_secs(50);
 /// The memory limit for the worst body, in MiB.
-const ROOM: u64 = 512;
+const MEMORY_LIMIT: u64 = 512;
 
 #[tokio::test]
-async fn broken_requests_are_refused_in_kubernetes_words() {
+async fn malformed_request_errors_match_upstream() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let post = async |headers: &[(&str, &str)], body: &str| cluster.send("POST", &maps, headers, body).await;
@@ -24,9 +24,9 @@ async fn broken_requests_are_refused_in_kubernetes_words() {
         ("{\"kind\":\"Frob\",\"apiVersion\":\"v1\",\"metadata\":{\"name\":\"x\"}}", "no kind \"Frob\" is registered"),
         ("{\"metadata\":{\"name\":5}}", "cannot be handled as a ConfigMap"),
     ] {
-        let refused = post(&[], body).await;
-        assert_eq!((refused.status, refused.reason().as_str()), (400, "BadRequest"), "{body}: {}", refused.text);
-        assert!(refused.message().contains(part), "{body}: {}", refused.text);
+        let rejected = post(&[], body).await;
+        assert_eq!((rejected.status, rejected.reason().as_str()), (400, "BadRequest"), "{body}: {}", rejected.text);
+        assert!(rejected.message().contains(part), "{body}: {}", rejected.text);
     }
     let deep = format!("{{\"metadata\":{{\"name\":\"x\"}},\"x\":{}{}}}", "[".repeat(20_000), "]".repeat(20_000));
     assert!(post(&[], &deep).await.message().contains("exceeded max depth"));
@@ -45,8 +45,8 @@ async fn broken_requests_are_refused_in_kubernetes_words() {
     assert_eq!(yaml.status, 201, "{}", yaml.text);
 
     let large = json!({"metadata": {"name": "x"}, "data": {"k": "x".repeat(4 << 20)}}).to_string();
-    let refused = post(&[], &large).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (413, "RequestEntityTooLarge"));
+    let rejected = post(&[], &large).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (413, "RequestEntityTooLarge"));
 
     for (method, path, status) in [
         ("GET", "/api/v1/namespaces/a/things", 404),
@@ -57,36 +57,36 @@ async fn broken_requests_are_refused_in_kubernetes_words() {
         ("FROB", "/api/v1/namespaces/a/configmaps", 405),
         ("GET", "/api/v1/namespaces/a/nodes", 404),
     ] {
-        let refused = cluster.send(method, path, &[("content-type", "application/merge-patch+json")], "").await;
-        assert_eq!(refused.status, status, "{method} {path}: {}", refused.text);
+        let rejected = cluster.send(method, path, &[("content-type", "application/merge-patch+json")], "").await;
+        assert_eq!(rejected.status, status, "{method} {path}: {}", rejected.text);
     }
     assert_eq!(cluster.get(&maps).await.status, 200);
 }
 
 /// Unknown fields are reported in document order, as upstream's decoder finds them.
 #[tokio::test]
-async fn complaints_follow_the_text() {
+async fn strict_errors_follow_document_order() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let text = r#"{"z":1,"metadata":{"y":1,"name":"x","b":{"n":1,"n":2}},"data":{"k":"1","k":"2"},"a":1}"#;
     let strict = cluster.send("POST", &format!("{maps}?fieldValidation=Strict"), &[], text).await;
-    let told = "strict decoding error: unknown field \"z\", unknown field \"metadata.y\", unknown field \"metadata.b\", \
+    let reported = "strict decoding error: unknown field \"z\", unknown field \"metadata.y\", unknown field \"metadata.b\", \
                 duplicate field \"data.k\", unknown field \"a\"";
-    assert!(strict.message().ends_with(told), "{}", strict.text);
+    assert!(strict.message().ends_with(reported), "{}", strict.text);
 
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let patch = r#"{"z":1,"metadata":{"y":1,"b":1},"a":1}"#;
     let merge = [("content-type", "application/merge-patch+json")];
     let strict = cluster.send("PATCH", &format!("{maps}/x?fieldValidation=Strict"), &merge, patch).await;
     // A patched object is encoded with sorted keys wherever the patch applied.
-    let told = "strict decoding error: unknown field \"a\", unknown field \"metadata.b\", unknown field \"metadata.y\", \
+    let reported = "strict decoding error: unknown field \"a\", unknown field \"metadata.b\", unknown field \"metadata.y\", \
                 unknown field \"z\"";
-    assert!(strict.message().ends_with(told), "{}", strict.text);
+    assert!(strict.message().ends_with(reported), "{}", strict.text);
 }
 
 /// Nothing is silently truncated. A value that nests too deeply to store is rejected, unless it is in a dropped field.
 #[tokio::test]
-async fn what_nests_too_deep_to_be_kept_is_refused() {
+async fn rejects_objects_too_deep_to_store() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let nested = |depth: usize| format!("{}1{}", "{\"a\":".repeat(depth), "}".repeat(depth));
@@ -98,9 +98,9 @@ async fn what_nests_too_deep_to_be_kept_is_refused() {
         format!("{{\"metadata\":{{\"name\":\"{name}\"}},\"revision\":1,\"data\":{}}}", nested(depth))
     };
     assert_eq!(cluster.send("POST", revisions, &[], &revision("kept", 900)).await.status, 201);
-    let refused = cluster.send("POST", revisions, &[], &revision("deep", 5000)).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (400, "BadRequest"), "{}", refused.text);
-    assert!(refused.message().contains("exceeded max depth"), "{}", refused.text);
+    let rejected = cluster.send("POST", revisions, &[], &revision("deep", 5000)).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (400, "BadRequest"), "{}", rejected.text);
+    assert!(rejected.message().contains("exceeded max depth"), "{}", rejected.text);
 
     // Patch operations cannot build deeper nesting than a body can.
     let add = |n: usize| {
@@ -109,13 +109,13 @@ async fn what_nests_too_deep_to_be_kept_is_refused() {
     };
     let patch = format!("[{},{},{},{}]", add(0), add(1), add(2), add(3));
     let form = [("content-type", "application/json-patch+json")];
-    let refused = cluster.send("PATCH", &format!("{revisions}/kept"), &form, &patch).await;
-    assert_eq!(refused.status, 422, "{}", refused.text);
+    let rejected = cluster.send("PATCH", &format!("{revisions}/kept"), &form, &patch).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text);
     assert_eq!(cluster.get("/livez/ping").await.status, 200);
 }
 
 #[tokio::test]
-async fn who_is_not_known_or_not_allowed_is_told_so() {
+async fn reports_unauthorized_and_forbidden() {
     let cluster = Cluster::start().await;
     let unknown = cluster.send("GET", "/api/v1/pods", &[("authorization", "Bearer nope")], "").await;
     assert_eq!((unknown.status, unknown.reason().as_str()), (401, "Unauthorized"));
@@ -129,11 +129,11 @@ async fn who_is_not_known_or_not_allowed_is_told_so() {
 /// Small bodies that expand, and large ones with little content. Each is rejected quickly and cheaply, with Kubernetes'
 /// message.
 #[tokio::test]
-async fn bombs_do_not_go_off() {
+async fn expansion_bombs_are_harmless() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "m"}})).await;
-    let idle = cluster.peak();
+    let idle = cluster.peak_memory();
     let (json, yaml) = ("application/json", "application/yaml");
     let object = format!("{maps}/m");
 
@@ -150,7 +150,7 @@ async fn bombs_do_not_go_off() {
     let deep = format!(r#"{{"metadata":{{"name":"x"}},"data":{}}}"#, nested("{\"a\":", "}"));
     let invalid = b"metadata: {name: \xff}".to_vec();
     let unrecognized = "the object provided is unrecognized (must be of type ConfigMap): ";
-    for (method, path, form, body, status, reason, told) in [
+    for (method, path, form, body, status, reason, reported) in [
         (
             "POST",
             &maps,
@@ -201,17 +201,17 @@ async fn bombs_do_not_go_off() {
         ("PATCH", &object, "application/merge-patch+json", deep.into(), 400, "BadRequest", "invalid JSON patch".into()),
         ("POST", &maps, yaml, invalid, 400, "BadRequest", format!("{unrecognized}yaml: invalid leading UTF-8 octet (")),
     ] {
-        let began = Instant::now();
-        let refused = cluster.send(method, path, &[("content-type", form)], body).await;
-        let found = (refused.status, refused.reason(), refused.message());
-        assert!((found.0, &*found.1) == (status, reason) && found.2.starts_with(&told), "{told}: {found:?}");
-        assert!(began.elapsed() < SOON, "{told}: {:?}", began.elapsed());
+        let started = Instant::now();
+        let rejected = cluster.send(method, path, &[("content-type", form)], body).await;
+        let found = (rejected.status, rejected.reason(), rejected.message());
+        assert!((found.0, &*found.1) == (status, reason) && found.2.starts_with(&reported), "{reported}: {found:?}");
+        assert!(started.elapsed() < TIME_LIMIT, "{reported}: {:?}", started.elapsed());
     }
     // Go's JSON decoder replaces invalid UTF-8.
     let odd = cluster.send("POST", &maps, &[], b"{\"metadata\":{\"name\":\"odd\"},\"data\":{\"k\":\"a\xffb\"}}").await;
     assert_eq!((odd.status, &odd.json()["data"]["k"]), (201, &json!("a\u{fffd}b")), "{}", odd.text);
-    let peak = cluster.peak();
-    assert!(peak < idle + ROOM, "{idle} MiB became {peak} MiB");
+    let peak = cluster.peak_memory();
+    assert!(peak < idle + MEMORY_LIMIT, "{idle} MiB became {peak} MiB");
 }
 
 /// A long list cannot stall the server.
@@ -222,8 +222,8 @@ async fn long_lists_are_judged_soon() {
     let pods = "/api/v1/namespaces/a/pods";
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let container = json!({"name": "c", "image": "i"});
-    let made = cluster.post(pods, &json!({"metadata": {"name": "p"}, "spec": {"containers": [container]}})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(pods, &json!({"metadata": {"name": "p"}, "spec": {"containers": [container]}})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     // With a quadratic algorithm, this many items would take minutes.
     let list = |item: &dyn Fn(usize) -> String| {
         let (mut items, mut length) = (Vec::new(), 0);
@@ -253,21 +253,21 @@ async fn long_lists_are_judged_soon() {
         let patch = "application/strategic-merge-patch+json";
         let apply = "application/apply-patch+yaml";
         let typed = body.replacen('{', r#"{"apiVersion":"v1","kind":"Pod","#, 1).replace("\"q\"", "\"p\"");
-        let asked = [
+        let requested = [
             ("POST", pods.to_owned(), "application/json", &body),
             ("PATCH", format!("{pods}/p"), patch, &typed),
             ("PATCH", format!("{pods}/p?fieldManager=m&force=true"), apply, &typed),
         ];
-        for (method, path, form, body) in asked {
-            let began = Instant::now();
-            let answer = cluster.send(method, &path, &[("content-type", form)], body).await;
-            let took = began.elapsed();
-            let is_judged = matches!(answer.status, 200 | 201 | 409 | 422) || answer.text.contains("too large");
+        for (method, path, form, body) in requested {
+            let started = Instant::now();
+            let response = cluster.send(method, &path, &[("content-type", form)], body).await;
+            let took = started.elapsed();
+            let is_validated = matches!(response.status, 200 | 201 | 409 | 422) || response.text.contains("too large");
             assert!(
-                is_judged && took < SOON,
+                is_validated && took < TIME_LIMIT,
                 "{method} {form} of many {what}: {took:?} for {} {:.300}",
-                answer.status,
-                answer.text
+                response.status,
+                response.text
             );
         }
     }
@@ -288,7 +288,7 @@ async fn oversized_headers_get_431_and_far_larger_ones_close_the_connection() {
 
 /// Any user may send this request.
 #[tokio::test]
-async fn empty_items_without_number_are_not_filled_in() {
+async fn countless_empty_items_are_not_defaulted() {
     let cluster = Cluster::start().await;
     for item in [json!({}), json!(null)] {
         let review = json!({"metadata": {"ownerReferences": vec![item; 200_000]}});

@@ -18,17 +18,17 @@ pub(crate) fn trace(parent: &str) -> &str {
 }
 
 #[tokio::test]
-async fn a_status_keeps_the_intent() {
+async fn status_update_preserves_the_intent() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let services = "/api/v1/namespaces/a/services";
     let headers = [("traceparent", TRACE)];
     let body =
         json!({"metadata": {"name": "s"}, "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}}).to_string();
-    let made = cluster.send("POST", services, &headers, &body).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.send("POST", services, &headers, &body).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     // An administrator's trace is continued.
-    assert_eq!(trace(made.headers["traceparent"].to_str().unwrap()), trace(TRACE));
+    assert_eq!(trace(created.headers["traceparent"].to_str().unwrap()), trace(TRACE));
     let first = cause(&cluster, "/registry/services/specs/a/s").await;
     assert_eq!((trace(&first.cause), trace(&first.intent)), (trace(TRACE), trace(TRACE)));
 
@@ -62,15 +62,15 @@ async fn the_requests_of_one_kubectl_command_share_a_trace() {
 async fn neither_heartbeats_nor_most_reads_are_traced() {
     let cluster = Cluster::start().await;
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-    let made = cluster.post(leases, &json!({"metadata": {"name": "l"}})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert!(!made.headers.contains_key("traceparent"));
+    let created = cluster.post(leases, &json!({"metadata": {"name": "l"}})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert!(!created.headers.contains_key("traceparent"));
     let untraced = cause(&cluster, "/registry/leases/kube-system/l").await;
     assert_eq!(Cause { cause_unix_nanos: 0, ..untraced }, Cause::default());
 
     let read = async |headers: &[(&str, &str)]| {
-        let answer = cluster.send("GET", "/api/v1/namespaces", headers, "").await;
-        answer.headers.get("traceparent").map(|own| trace(own.to_str().unwrap()).to_owned())
+        let response = cluster.send("GET", "/api/v1/namespaces", headers, "").await;
+        response.headers.get("traceparent").map(|own| trace(own.to_str().unwrap()).to_owned())
     };
     let mut traced = 0;
     for _ in 0..30 {

@@ -64,18 +64,18 @@ fn parts(object: &Value) -> (&Value, &Value, &Value) {
 }
 
 #[tokio::test]
-async fn every_version_shows_every_object_whatever_it_is_stored_as() {
+async fn every_version_serves_every_stored_object() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let hook = Hook::start(convert).await;
-    let made = cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    let created = cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    cluster.wait_for("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
     let second = (&json!("stable.example.com/v2"), &json!("localhost"), &json!("8080"));
 
     let mut watch = cluster.watch(&format!("{}?watch=true", at("v2"))).await;
-    let made = cluster.post(&at("v1"), &json!({"metadata": {"name": "one"}, "hostPort": "localhost:8080"})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(&at("v1"), &json!({"metadata": {"name": "one"}, "hostPort": "localhost:8080"})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let read = cluster.get(&format!("{}/one", at("v2"))).await.json();
     assert_eq!(parts(&read), second);
     assert_eq!(read["hostPort"], Value::Null);
@@ -85,9 +85,9 @@ async fn every_version_shows_every_object_whatever_it_is_stored_as() {
     let versions = &definition(&hook, "v2")["spec"]["versions"];
     let changed = cluster.merge(&format!("{DEFINITIONS}/{NAME}"), &json!({"spec": {"versions": versions}})).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
-    let made = cluster.post(&at("v1"), &json!({"metadata": {"name": "two"}, "hostPort": "localhost:8080"})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(made.json()["hostPort"], "localhost:8080");
+    let created = cluster.post(&at("v1"), &json!({"metadata": {"name": "two"}, "hostPort": "localhost:8080"})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(created.json()["hostPort"], "localhost:8080");
     let list = cluster.get(&at("v2")).await.json();
     assert_eq!(list["items"].as_array().unwrap().iter().map(parts).collect::<Vec<_>>(), [second, second]);
     let list = cluster.get(&at("v1")).await.json();
@@ -106,33 +106,33 @@ async fn every_version_shows_every_object_whatever_it_is_stored_as() {
 }
 
 #[tokio::test]
-async fn a_conversion_that_fails_is_told_in_upstreams_words() {
+async fn conversion_errors_match_upstream() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let hook = Hook::start(|_, _| Some(json!({"result": {"status": "Failure", "message": "no idea"}}))).await;
     cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
-    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    cluster.wait_for("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
     cluster.post(&at("v1"), &json!({"metadata": {"name": "one"}, "hostPort": "localhost:8080"})).await;
-    let refused = cluster.get(&format!("{}/one", at("v2"))).await;
-    assert_eq!(refused.status, 500);
-    let why = "conversion webhook for stable.example.com/v1, Kind=Endpoint failed: no idea";
-    assert_eq!(refused.message(), why);
+    let rejected = cluster.get(&format!("{}/one", at("v2"))).await;
+    assert_eq!(rejected.status, 500);
+    let reason = "conversion webhook for stable.example.com/v1, Kind=Endpoint failed: no idea";
+    assert_eq!(rejected.message(), reason);
 }
 
 #[tokio::test]
-async fn managers_of_different_versions_meet_through_the_webhook() {
+async fn managed_fields_convert_through_the_webhook() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let hook = Hook::start(convert).await;
     cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
-    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    cluster.wait_for("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
     let endpoint = |version: &str, field: &str, value: &str| {
         let api_version = format!("stable.example.com/{version}");
         json!({"apiVersion": api_version, "kind": "Endpoint", "metadata": {"name": "e"}, field: value})
     };
     let [v1, v2] = ["v1", "v2"].map(|version| format!("{}/e", at(version)));
     applied(&cluster, &v1, "old", &endpoint("v1", "hostPort", "h:1")).await;
-    assert!(hook.asked("/crdconvert").is_empty());
+    assert!(hook.requests("/crdconvert").is_empty());
     assert_eq!(conflict(&cluster, &v2, "new", &endpoint("v2", "port", "2")).await, r#""old": .hostPort"#);
 
     applied(&cluster, &v2, "new", &endpoint("v2", "port", "1")).await;
@@ -144,20 +144,20 @@ async fn managers_of_different_versions_meet_through_the_webhook() {
 
 /// The steps and expectations are those of the conformance test "CustomResourceFieldSelectors".
 #[tokio::test]
-async fn fields_that_only_the_webhook_knows_are_selected_by() {
+async fn selects_by_fields_known_only_after_conversion() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let hook = Hook::start(convert).await;
-    let made = cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    let created = cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    cluster.wait_for("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
     let [host, both, joined] =
         [("v2", "host%3Dhost1"), ("v2", "host%3Dhost1,port%3D80"), ("v1", "hostPort%3Dhost1:80")]
             .map(|(version, selector)| format!("{}?fieldSelector={selector}", at(version)));
     let mut early = cluster.watch(&format!("{host}&watch=true")).await;
     for (name, host, port) in [("a", "host1", "80"), ("b", "host1", "8080"), ("c", "host2", "80")] {
-        let made = cluster.post(&at("v2"), &json!({"metadata": {"name": name}, "host": host, "port": port})).await;
-        assert_eq!(made.status, 201, "{}", made.text);
+        let created = cluster.post(&at("v2"), &json!({"metadata": {"name": name}, "host": host, "port": port})).await;
+        assert_eq!(created.status, 201, "{}", created.text);
     }
     let names = async |path: &str| -> Vec<String> {
         let list = cluster.get(path).await.json();
@@ -183,55 +183,56 @@ async fn fields_that_only_the_webhook_knows_are_selected_by() {
 }
 
 #[tokio::test]
-async fn all_who_want_one_version_share_a_conversion() {
+async fn watchers_of_one_version_share_a_conversion() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let hook = Hook::start(convert).await;
-    let judge = Hook::start(|_, _| Some(json!({"allowed": true}))).await;
-    let made = cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    let validator = Hook::start(|_, _| Some(json!({"allowed": true}))).await;
+    let created = cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    cluster.wait_for("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
     let rule = json!({
         "apiGroups": ["stable.example.com"], "apiVersions": ["v2"], "operations": ["CREATE"], "resources": ["endpoints"],
     });
     for sort in ["mutating", "validating"] {
         let webhook = |name: &str| {
             json!({
-                "name": format!("{name}.example.com"), "clientConfig": judge.at(&format!("/{sort}")), "rules": [rule],
+                "name": format!("{name}.example.com"), "clientConfig": validator.at(&format!("/{sort}")), "rules": [rule],
                 "matchPolicy": "Equivalent", "sideEffects": "None", "admissionReviewVersions": ["v1"],
             })
         };
         let webhooks = ["a", "b", "c"].map(webhook);
         let path = format!("/apis/admissionregistration.k8s.io/v1/{sort}webhookconfigurations");
-        let made = cluster.post(&path, &json!({"metadata": {"name": sort}, "webhooks": webhooks})).await;
-        assert_eq!(made.status, 201, "{}", made.text);
+        let created = cluster.post(&path, &json!({"metadata": {"name": sort}, "webhooks": webhooks})).await;
+        assert_eq!(created.status, 201, "{}", created.text);
     }
-    let before = hook.asked("/crdconvert").len();
-    let made = cluster.post(&at("v1"), &json!({"metadata": {"name": "one"}, "hostPort": "localhost:8080"})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let before = hook.requests("/crdconvert").len();
+    let created = cluster.post(&at("v1"), &json!({"metadata": {"name": "one"}, "hostPort": "localhost:8080"})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     for path in ["/mutating", "/validating"] {
-        let hosts: Vec<Value> = judge.asked(path).iter().map(|request| request["object"]["host"].clone()).collect();
+        let hosts: Vec<Value> =
+            validator.requests(path).iter().map(|request| request["object"]["host"].clone()).collect();
         assert_eq!(hosts, ["localhost"; 3], "{path}");
     }
     // One conversion for the object as received, and one for the version to store.
-    assert_eq!(hook.asked("/crdconvert").len() - before, 2);
+    assert_eq!(hook.requests("/crdconvert").len() - before, 2);
 }
 
 #[tokio::test]
-async fn a_patch_whose_answer_fails_to_convert_is_not_made_again() {
+async fn patch_is_not_repeated_if_its_response_fails_to_convert() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let failed = std::sync::atomic::AtomicBool::new(false);
     let hook = Hook::start(move |path, request| {
-        let is_answer = request["objects"][0]["hostPort"] == "h:2";
-        if is_answer && !failed.swap(true, std::sync::atomic::Ordering::Relaxed) {
+        let is_response = request["objects"][0]["hostPort"] == "h:2";
+        if is_response && !failed.swap(true, std::sync::atomic::Ordering::Relaxed) {
             return Some(json!({"result": {"status": "Failure", "message": "once"}}));
         }
         convert(path, request)
     })
     .await;
     cluster.post(DEFINITIONS, &definition(&hook, "v1")).await;
-    cluster.found("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
+    cluster.wait_for("v2 is served", || async { (cluster.get(&at("v2")).await.status == 200).then_some(()) }).await;
     let object = json!({"metadata": {"name": "one", "finalizers": ["a/a", "a/b"]}, "host": "h", "port": "1"});
     assert_eq!(cluster.post(&at("v2"), &object).await.status, 201);
     let patch =

@@ -32,7 +32,9 @@ pub(crate) fn definition(replicas: &Value) -> Value {
 }
 
 pub(crate) async fn served(cluster: &Cluster) {
-    cluster.found("the kind is served", || async { (cluster.get(CRONTABS).await.status == 200).then_some(()) }).await;
+    cluster
+        .wait_for("the kind is served", || async { (cluster.get(CRONTABS).await.status == 200).then_some(()) })
+        .await;
 }
 
 /// Defines CronTabs under another name and returns the definition's path.
@@ -41,19 +43,19 @@ async fn define_as(cluster: &Cluster, plural: &str, group: &str, kind: &str) -> 
     definition["metadata"] = json!({"name": name, "annotations": {"api-approved.kubernetes.io": "unapproved"}});
     definition["spec"]["group"] = json!(group);
     definition["spec"]["names"] = json!({"plural": plural, "kind": kind});
-    let made = cluster.post(DEFINITIONS, &definition).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(DEFINITIONS, &definition).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     format!("{DEFINITIONS}/{name}")
 }
 
 /// Waits until a condition of a definition has this reason.
 async fn reaches(cluster: &Cluster, path: &str, ty: &str, reason: &str) {
-    let look = async || (conditions::find(&cluster.get(path).await.json(), ty)?["reason"] == reason).then_some(());
-    cluster.found(reason, look).await;
+    let poll = async || (conditions::find(&cluster.get(path).await.json(), ty)?["reason"] == reason).then_some(());
+    cluster.wait_for(reason, poll).await;
 }
 
 async fn gone(cluster: &Cluster, path: &str) {
-    cluster.found(path, async || (cluster.get(path).await.status == 404).then_some(())).await;
+    cluster.wait_for(path, async || (cluster.get(path).await.status == 404).then_some(())).await;
 }
 
 async fn put_in_store(cluster: &Cluster, key: &str, value: String) {
@@ -62,26 +64,26 @@ async fn put_in_store(cluster: &Cluster, key: &str, value: String) {
 }
 
 #[tokio::test]
-async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restart() {
+async fn crd_defines_a_kind_and_its_objects_survive_a_restart() {
     let mut cluster = Cluster::start().await;
     cluster.namespace("a").await;
     assert_eq!(cluster.get(CRONTABS).await.status, 404);
-    let made = cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     served(&cluster).await;
     let group = cluster.get("/apis/stable.example.com/v1").await.json();
     assert_eq!(group["resources"][0]["shortNames"], json!(["ct"]));
 
     let mut watch = cluster.watch(&format!("{CRONTABS}?watch=true")).await;
     let spec = json!({"cronSpec": "* * * * */5", "image": "my-awesome-cron-image", "someRandomField": 42});
-    let made = cluster.post(CRONTABS, &json!({"metadata": {"name": "my-new-cron-object"}, "spec": spec})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    let kept = json!({"cronSpec": "* * * * */5", "image": "my-awesome-cron-image"});
-    assert_eq!(made.json()["spec"], kept);
+    let created = cluster.post(CRONTABS, &json!({"metadata": {"name": "my-new-cron-object"}, "spec": spec})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    let retained = json!({"cronSpec": "* * * * */5", "image": "my-awesome-cron-image"});
+    assert_eq!(created.json()["spec"], retained);
     assert_eq!(watch.change().await.0, "ADDED");
-    let refused = cluster.post(CRONTABS, &json!({"metadata": {"name": "b"}, "spec": {"cronSpec": "* * * *"}})).await;
-    assert_eq!(refused.status, 422, "{}", refused.text);
-    assert!(refused.message().contains("spec.cronSpec in body should match"), "{}", refused.text);
+    let rejected = cluster.post(CRONTABS, &json!({"metadata": {"name": "b"}, "spec": {"cronSpec": "* * * *"}})).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text);
+    assert!(rejected.message().contains("spec.cronSpec in body should match"), "{}", rejected.text);
 
     // A starting server sees objects before it knows their definition.
     cluster.kill_api();
@@ -89,7 +91,7 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
     cluster.ready().await;
     served(&cluster).await;
     let object = format!("{CRONTABS}/my-new-cron-object");
-    assert_eq!(cluster.get(&object).await.json()["spec"], kept);
+    assert_eq!(cluster.get(&object).await.json()["spec"], retained);
 
     // A changed definition applies to existing objects.
     let patch = definition(&json!({"type": "integer", "default": 1}));
@@ -97,7 +99,7 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
     assert_eq!(changed.status, 200, "{}", changed.text);
     let replicas =
         || async { Some(cluster.get(&object).await.json()).filter(|object| object["spec"]["replicas"] == 1) };
-    cluster.found("the new default", replicas).await;
+    cluster.wait_for("the new default", replicas).await;
     // A definition affects how an object is read, not what is stored. A field that one definition prunes can reappear
     // with the next.
     let mut narrow = definition(&json!({"type": "integer", "default": 2}));
@@ -105,11 +107,11 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
     let fields = version.pointer_mut("/schema/openAPIV3Schema/properties/spec/properties").unwrap();
     fields.as_object_mut().unwrap().remove("image");
     let wide = definition(&json!({"type": "integer"}));
-    for (definition, spec) in [(&narrow, &json!({"cronSpec": "* * * * */5", "replicas": 2})), (&wide, &kept)] {
+    for (definition, spec) in [(&narrow, &json!({"cronSpec": "* * * * */5", "replicas": 2})), (&wide, &retained)] {
         let changed = cluster.merge(DEFINITION, &json!({"spec": {"versions": definition["spec"]["versions"]}})).await;
         assert_eq!(changed.status, 200, "{}", changed.text);
         let read = || async { (cluster.get(&object).await.json()["spec"] == *spec).then_some(()) };
-        cluster.found(&format!("{spec}"), read).await;
+        cluster.wait_for(&format!("{spec}"), read).await;
     }
 
     assert_eq!(cluster.delete(DEFINITION).await.status, 200);
@@ -122,7 +124,7 @@ async fn a_kind_lives_as_long_as_its_definition_and_its_objects_survive_a_restar
 }
 
 #[tokio::test]
-async fn a_definition_waits_for_an_object_that_somebody_still_needs() {
+async fn crd_deletion_waits_for_object_finalizers() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
@@ -136,14 +138,14 @@ async fn a_definition_waits_for_an_object_that_somebody_still_needs() {
     let object = format!("{CRONTABS}/x");
     let deleted =
         || async { cluster.get(&object).await.json()["metadata"]["deletionTimestamp"].as_str().map(str::to_owned) };
-    cluster.found("the object is to be deleted", deleted).await;
+    cluster.wait_for("the object is to be deleted", deleted).await;
     // No new objects can be created.
     let new = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "y"}});
     let apply = [("content-type", "application/apply-patch+yaml")];
     let applied = cluster.send("PATCH", &format!("{CRONTABS}/y?fieldManager=m"), &apply, new.to_string()).await;
-    for refused in [cluster.post(CRONTABS, &new).await, applied] {
-        assert_eq!(refused.status, 403, "{}", refused.text);
-        assert!(refused.message().ends_with("create not allowed while custom resource definition is terminating"));
+    for rejected in [cluster.post(CRONTABS, &new).await, applied] {
+        assert_eq!(rejected.status, 403, "{}", rejected.text);
+        assert!(rejected.message().ends_with("create not allowed while custom resource definition is terminating"));
     }
     let group = cluster.get("/apis/stable.example.com/v1").await.json();
     assert_eq!(group["resources"][0]["verbs"], json!(["delete", "deletecollection", "get", "list", "watch"]));
@@ -157,7 +159,7 @@ async fn a_definition_waits_for_an_object_that_somebody_still_needs() {
 }
 
 #[tokio::test]
-async fn objects_outlive_a_definition_whose_finalizer_is_taken_away() {
+async fn objects_outlive_a_crd_whose_finalizer_is_removed() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
@@ -173,7 +175,7 @@ async fn objects_outlive_a_definition_whose_finalizer_is_taken_away() {
 }
 
 #[tokio::test]
-async fn an_unreadable_object_holds_up_nothing_but_its_own_definition() {
+async fn unreadable_object_blocks_only_its_own_crd() {
     const KEY: &str = "/registry/stable.example.com/crontabs/a/x";
     let mut cluster = Cluster::start().await;
     cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
@@ -195,7 +197,7 @@ async fn an_unreadable_object_holds_up_nothing_but_its_own_definition() {
 }
 
 #[tokio::test]
-async fn a_name_that_comes_free_goes_to_one_of_those_that_wait_for_it() {
+async fn released_name_goes_to_one_waiting_crd() {
     let cluster = Cluster::start().await;
     let holder = define_as(&cluster, "holders", "example.com", "Thing").await;
     let first = define_as(&cluster, "firsts", "example.com", "Thing").await;
@@ -212,14 +214,14 @@ async fn a_name_that_comes_free_goes_to_one_of_those_that_wait_for_it() {
 }
 
 #[tokio::test]
-async fn a_definition_neither_replaces_nor_deletes_what_is_built_in() {
+async fn crd_neither_replaces_nor_deletes_built_in_kinds() {
     let cluster = Cluster::start().await;
     for (plural, group, name) in
         [("apiservices", "apiregistration.k8s.io", "v1.apps"), ("clusterroles", "rbac.authorization.k8s.io", "admin")]
     {
         let object = format!("/apis/{group}/v1/{plural}/{name}");
         let uid = async || cluster.get(&object).await.json()["metadata"]["uid"].as_str().map(str::to_owned);
-        let before = Some(cluster.found(name, uid).await);
+        let before = Some(cluster.wait_for(name, uid).await);
         let shadow = define_as(&cluster, plural, group, "Shadow").await;
         reaches(&cluster, &shadow, "Established", "InitialNamesAccepted").await;
         assert_eq!(uid().await, before);
@@ -255,7 +257,7 @@ async fn deprecated_versions_warn() {
 }
 
 #[tokio::test]
-async fn mistakes_about_a_status_are_refused() {
+async fn rejects_invalid_status_schemas_and_names() {
     let cluster = Cluster::start().await;
     let mut definition = definition(&json!({"type": "integer"}));
     definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["anyOf"] = json!([{"required": ["spec"]}]);
@@ -265,17 +267,17 @@ async fn mistakes_about_a_status_are_refused() {
     assert_eq!(absent.message(), r#"crontabs.stable.example.com "x" not found"#);
 
     definition["spec"]["versions"][0]["subresources"] = json!({"status": {}});
-    let refused = cluster.merge(DEFINITION, &definition).await.message();
-    assert!(refused.ends_with("allowed at the root of the schema if the status subresource is enabled"), "{refused}");
+    let rejected = cluster.merge(DEFINITION, &definition).await.message();
+    assert!(rejected.ends_with("allowed at the root of the schema if the status subresource is enabled"), "{rejected}");
 
     let misnamed = json!({"status": {"acceptedNames": {"plural": "a/b"}}});
-    let refused = cluster.merge(&format!("{DEFINITION}/status"), &misnamed).await.message();
-    assert!(refused.contains(r#"status.acceptedNames.plural: Invalid value: "a/b""#), "{refused}");
+    let rejected = cluster.merge(&format!("{DEFINITION}/status"), &misnamed).await.message();
+    assert!(rejected.contains(r#"status.acceptedNames.plural: Invalid value: "a/b""#), "{rejected}");
 }
 
 /// As kube-apiserver 1.37.2 responds.
 #[tokio::test]
-async fn a_null_is_dropped_from_what_is_created_and_refused_in_what_is_applied() {
+async fn null_is_pruned_on_create_and_rejected_on_apply() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
@@ -290,7 +292,7 @@ async fn a_null_is_dropped_from_what_is_created_and_refused_in_what_is_applied()
 
 /// Every replica would expand the object in the same way, on every start.
 #[tokio::test]
-async fn a_new_default_does_not_blow_a_stored_object_up() {
+async fn new_default_does_not_inflate_a_stored_object() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let with = |x: Value| definition(&json!({"type": "array", "items": {"type": "object", "properties": {"x": x}}}));
@@ -298,12 +300,12 @@ async fn a_new_default_does_not_blow_a_stored_object_up() {
     served(&cluster).await;
     let object =
         |name: &str, items: usize| json!({"metadata": {"name": name}, "spec": {"replicas": vec![json!({}); items]}});
-    for made in [object("large", 1000), object("small", 1)] {
-        assert_eq!(cluster.post(CRONTABS, &made).await.status, 201);
+    for created in [object("large", 1000), object("small", 1)] {
+        assert_eq!(cluster.post(CRONTABS, &created).await.status, 201);
     }
     cluster.merge(DEFINITION, &with(json!({"type": "string", "default": "x".repeat(100_000)}))).await;
     let length = async |name: &str| cluster.get(&format!("{CRONTABS}/{name}")).await.text.len();
-    cluster.found("the default", async || (length("small").await > 100_000).then_some(())).await;
+    cluster.wait_for("the default", async || (length("small").await > 100_000).then_some(())).await;
     assert!(length("large").await < 10_000);
     assert_eq!(cluster.post(CRONTABS, &object("other", 1000)).await.status, 422);
     let large = format!("{CRONTABS}/large");
@@ -313,7 +315,7 @@ async fn a_new_default_does_not_blow_a_stored_object_up() {
 }
 
 #[tokio::test]
-async fn a_status_that_is_dropped_keeps_no_defaults_from_the_rest() {
+async fn oversized_defaults_in_a_dropped_status_are_rejected() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let mut definition = definition(&json!({"type": "integer", "default": 1}));

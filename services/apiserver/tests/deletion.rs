@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::harness::Cluster;
 
 #[tokio::test]
-async fn a_finalizer_keeps_an_object_until_it_is_taken_away() {
+async fn finalizer_blocks_deletion_until_removed() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let x = format!("{maps}/x");
@@ -29,8 +29,8 @@ async fn preconditions_and_propagation_hold() {
     let x = format!("{maps}/x");
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let wrong = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
-    let refused = cluster.send("DELETE", &x, &[], &wrong.to_string()).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (409, "Conflict"));
+    let rejected = cluster.send("DELETE", &x, &[], &wrong.to_string()).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (409, "Conflict"));
     for query in ["uid=other", "resourceVersion=1"] {
         assert_eq!(cluster.delete(&format!("{x}?{query}")).await.status, 409, "{query}");
     }
@@ -40,15 +40,15 @@ async fn preconditions_and_propagation_hold() {
 }
 
 #[tokio::test]
-async fn a_scheduled_pod_has_time_to_end() {
+async fn scheduled_pod_gets_a_grace_period() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let pods = "/api/v1/namespaces/a/pods";
     let pod =
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}], "nodeName": "n1"}});
-    let made = cluster.post(pods, &pod).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(pods, &pod).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let p = format!("{pods}/p");
     let marked = cluster.delete(&p).await;
     assert_eq!(marked.json()["metadata"]["deletionGracePeriodSeconds"], 30, "{}", marked.text);
@@ -61,13 +61,13 @@ async fn a_scheduled_pod_has_time_to_end() {
 }
 
 #[tokio::test]
-async fn a_namespace_goes_when_its_finalizers_have() {
+async fn namespace_is_removed_after_its_finalizers() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let marked = cluster.delete("/api/v1/namespaces/a").await;
     assert_eq!(marked.json()["status"]["phase"], "Terminating", "{}", marked.text);
-    let refused = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
-    assert_eq!(refused.status, 403, "{}", refused.text);
+    let rejected = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
+    assert_eq!(rejected.status, 403, "{}", rejected.text);
     let mut namespace = cluster.get("/api/v1/namespaces/a").await.json();
     namespace["spec"]["finalizers"] = json!([]);
     assert_eq!(cluster.put("/api/v1/namespaces/a/finalize", &namespace).await.status, 200);
@@ -75,7 +75,7 @@ async fn a_namespace_goes_when_its_finalizers_have() {
 }
 
 #[tokio::test]
-async fn a_collection_is_deleted_by_its_selection() {
+async fn delete_collection_honors_selectors() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     for (name, tier) in [("x", "front"), ("y", "back"), ("z", "front")] {
@@ -89,7 +89,7 @@ async fn a_collection_is_deleted_by_its_selection() {
 }
 
 #[tokio::test]
-async fn many_of_a_collection_go_at_a_time() {
+async fn delete_collection_runs_concurrently() {
     let cluster = Cluster::start_with(&["--delete-collection-workers=8"]).await;
     let maps = cluster.namespace("a").await;
     for n in 0..40 {
@@ -97,10 +97,10 @@ async fn many_of_a_collection_go_at_a_time() {
         let metadata = json!({"name": format!("m{n}"), "finalizers": finalizers});
         assert_eq!(cluster.post(&maps, &json!({"metadata": metadata})).await.status, 201);
     }
-    // One that can't be deleted is the answer.
+    // The response is the error of the object that cannot be deleted.
     let wrong = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
-    let refused = cluster.send("DELETE", &maps, &[], &wrong.to_string()).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (409, "Conflict"), "{}", refused.text);
+    let rejected = cluster.send("DELETE", &maps, &[], &wrong.to_string()).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (409, "Conflict"), "{}", rejected.text);
     assert_eq!(cluster.get(&maps).await.json()["items"].as_array().unwrap().len(), 40);
 
     let deleted = cluster.delete(&maps).await;
@@ -112,7 +112,7 @@ async fn many_of_a_collection_go_at_a_time() {
 }
 
 #[tokio::test]
-async fn who_deletes_a_job_hears_of_its_pods() {
+async fn deleting_a_job_warns_about_its_pods() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let jobs = "/apis/batch/v1/namespaces/a/jobs";
@@ -125,7 +125,7 @@ async fn who_deletes_a_job_hears_of_its_pods() {
 
 /// As upstream's `Store.Delete`, which updates a graceful kind before it removes it.
 #[tokio::test]
-async fn a_pod_without_grace_is_marked_before_it_goes() {
+async fn pod_without_grace_is_marked_before_removal() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
@@ -138,6 +138,6 @@ async fn a_pod_without_grace_is_marked_before_it_goes() {
         let event = events.next().await.unwrap();
         assert!(event["type"] == change && event["object"]["metadata"]["deletionGracePeriodSeconds"] == 0, "{event}");
     }
-    let refused = cluster.delete(&format!("{pods}/%25")).await;
-    assert_eq!((refused.status, &*refused.message()), (400, r#"Name parameter invalid: "%": may not contain '%'"#));
+    let rejected = cluster.delete(&format!("{pods}/%25")).await;
+    assert_eq!((rejected.status, &*rejected.message()), (400, r#"Name parameter invalid: "%": may not contain '%'"#));
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::guards::grant;
-use crate::harness::{Answer, Cluster};
+use crate::harness::{Cluster, TestResponse};
 
 const CLAIMS: &str = "/apis/resource.k8s.io/v1/namespaces/a/resourceclaims";
 const NO_ADMIN: &str = "adminAccess: Forbidden: admin access to devices requires the \
@@ -21,20 +21,20 @@ fn allocated(admin: bool) -> Value {
 }
 
 #[track_caller]
-fn assert_refused(answer: &Answer, why: &str) {
-    assert!(answer.status == 422 && answer.message().contains(why), "{}", answer.text);
+fn assert_rejected(response: &TestResponse, reason: &str) {
+    assert!(response.status == 422 && response.message().contains(reason), "{}", response.text);
 }
 
 #[tokio::test]
 async fn admin_access_is_for_labelled_namespaces() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    let why = format!("invalid: spec.devices.requests[0].{NO_ADMIN}");
-    assert_refused(&cluster.post(CLAIMS, &claim(true)).await, &why);
+    let reason = format!("invalid: spec.devices.requests[0].{NO_ADMIN}");
+    assert_rejected(&cluster.post(CLAIMS, &claim(true)).await, &reason);
     let template = json!({"metadata": {"name": "x"}, "spec": {"spec": claim(true)["spec"]}});
-    assert_refused(
+    assert_rejected(
         &cluster.post("/apis/resource.k8s.io/v1/namespaces/a/resourceclaimtemplates", &template).await,
-        &why,
+        &reason,
     );
     let labels = json!({"resource.kubernetes.io/admin-access": "true"});
     cluster.merge("/api/v1/namespaces/a", &json!({"metadata": {"labels": labels}})).await;
@@ -42,7 +42,7 @@ async fn admin_access_is_for_labelled_namespaces() {
 }
 
 #[tokio::test]
-async fn the_parts_of_a_status_take_their_own_rights() {
+async fn status_parts_need_separate_permissions() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     assert_eq!(cluster.post(CLAIMS, &claim(false)).await.status, 201);
@@ -59,19 +59,19 @@ async fn the_parts_of_a_status_take_their_own_rights() {
         cluster.send("PATCH", &format!("{CLAIMS}/x/status"), &headers, &json!({"status": status}).to_string()).await
     };
     allow("a", "patch", "*").await;
-    let why = r#"requires resource="resourceclaims/binding", verb="patch" permission: resourceclaims.resource.k8s.io is forbidden"#;
-    assert_refused(&patch("n", allocated(false)).await, why);
+    let reason = r#"requires resource="resourceclaims/binding", verb="patch" permission: resourceclaims.resource.k8s.io is forbidden"#;
+    assert_rejected(&patch("n", allocated(false)).await, reason);
     allow("", "patch", "resourceclaims/binding").await;
-    assert_refused(&patch("n", allocated(true)).await, &format!("status.allocation.devices.results[0].{NO_ADMIN}"));
+    assert_rejected(&patch("n", allocated(true)).await, &format!("status.allocation.devices.results[0].{NO_ADMIN}"));
     assert_eq!(patch("n", allocated(false)).await.status, 200);
 
     let devices = || json!({"devices": [{"driver": "d.example.com", "pool": "p", "device": "d"}]});
-    assert_refused(&patch("n", devices()).await, r#"verb="[associated-node:patch arbitrary-node:patch]" permission"#);
+    assert_rejected(&patch("n", devices()).await, r#"verb="[associated-node:patch arbitrary-node:patch]" permission"#);
     allow("a", "associated-node:patch", "resourceclaims/driver").await;
-    let why =
+    let reason =
         r#"verb="[arbitrary-node:patch]" permission: resourceclaims.resource.k8s.io "d.example.com" is forbidden"#;
-    assert_refused(&patch("m", devices()).await, why);
+    assert_rejected(&patch("m", devices()).await, reason);
     assert_eq!(patch("n", devices()).await.status, 200);
-    assert_refused(&patch("m", json!({"devices": null})).await, why);
+    assert_rejected(&patch("m", json!({"devices": null})).await, reason);
     assert_eq!(patch("m", json!({"allocation": null, "devices": null})).await.status, 200);
 }

@@ -11,30 +11,30 @@ use crate::harness::{Cluster, TIMEOUT};
 async fn without_the_store_writes_time_out_and_old_reads_work() {
     let mut cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let made = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
+    let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     cluster.kill_store();
 
-    let begun = Instant::now();
-    let refused = cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "y"}})).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (504, "Timeout"), "{}", refused.text);
-    assert!(begun.elapsed() < Duration::from_secs(3));
+    let started = Instant::now();
+    let rejected = cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "y"}})).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (504, "Timeout"), "{}", rejected.text);
+    assert!(started.elapsed() < Duration::from_secs(3));
     let cached = cluster.get(&format!("{maps}?resourceVersion=0")).await;
     assert_eq!(cached.json()["items"][0]["metadata"]["name"], "x");
-    assert_eq!(cluster.get(&format!("{maps}/x?resourceVersion=0")).await.version(), made.version());
+    assert_eq!(cluster.get(&format!("{maps}/x?resourceVersion=0")).await.version(), created.version());
     let linearizable = cluster.get(&format!("{maps}/x?timeout=1s")).await;
     assert_eq!(linearizable.status, 504, "{}", linearizable.text);
 
     cluster.start_store();
-    let begun = Instant::now();
+    let started = Instant::now();
     while cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "z"}})).await.status != 201 {
-        assert!(begun.elapsed() < TIMEOUT, "no write after the store came back");
+        assert!(started.elapsed() < TIMEOUT, "no write after the store came back");
     }
     assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200);
 }
 
 /// They all increment from the same version, so they write the same bytes.
 #[tokio::test]
-async fn of_equal_updates_that_wait_for_the_store_one_wins() {
+async fn one_of_concurrent_equal_updates_wins() {
     let mut cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let mut counter = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"n": "0"}})).await.json();

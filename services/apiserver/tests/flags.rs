@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::harness::Cluster;
 
 #[tokio::test]
-async fn an_api_that_is_off_is_not_there() {
+async fn disabled_api_is_not_served() {
     let off = "--runtime-config=batch/v1=false,autoscaling/v2=false,apps/v1/daemonsets=false";
     // The server itself needs these to become ready.
     let needed = "--runtime-config=flowcontrol.apiserver.k8s.io/v1/flowschemas=false";
@@ -33,13 +33,13 @@ async fn an_api_that_is_off_is_not_there() {
     let scalers = "/apis/autoscaling/v1/namespaces/a/horizontalpodautoscalers";
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
     let scaler = json!({"metadata": {"name": "h"}, "spec": {"maxReplicas": 2, "scaleTargetRef": target}});
-    let made = cluster.post(scalers, &scaler).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(scalers, &scaler).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     assert_eq!(cluster.get(&format!("{scalers}/h")).await.json()["spec"]["maxReplicas"], 2);
 }
 
 #[tokio::test]
-async fn answers_say_what_the_flags_say() {
+async fn responses_reflect_the_flags() {
     let cluster = Cluster::start_with(&[
         "--cors-allowed-origins=^https://a$",
         "--strict-transport-security-directives=max-age=60,preload",
@@ -51,8 +51,8 @@ async fn answers_say_what_the_flags_say() {
     assert_eq!(documents.headers["strict-transport-security"], "max-age=60; preload");
     assert!(!documents.headers.contains_key("access-control-allow-origin"));
     // A browser sends this request without a token.
-    let asked = [("origin", "https://a"), ("authorization", "")];
-    let preflight = cluster.send("OPTIONS", "/api/v1/pods", &asked, "").await;
+    let requested = [("origin", "https://a"), ("authorization", "")];
+    let preflight = cluster.send("OPTIONS", "/api/v1/pods", &requested, "").await;
     assert_eq!((preflight.status, preflight.text.as_str()), (204, ""));
     assert_eq!(preflight.headers["access-control-allow-origin"], "https://a");
     assert_eq!(preflight.headers["access-control-allow-methods"], "POST, GET, OPTIONS, PUT, DELETE, PATCH");
@@ -67,34 +67,34 @@ async fn endpoints(cluster: &Cluster) -> Option<usize> {
 }
 
 #[tokio::test]
-async fn a_server_that_is_told_to_end_goes_on_for_a_while() {
+async fn keeps_serving_during_the_shutdown_delay() {
     let mut cluster = Cluster::start_with(&["--shutdown-delay-duration=10s"]).await;
     let led = async || endpoints(&cluster).await.filter(|count| *count == 1);
-    cluster.found("a Service that leads here", led).await;
+    cluster.wait_for("a Service that leads here", led).await;
     cluster.terminate_api();
     let unready = async || Some(cluster.get("/readyz").await).filter(|page| page.status == 500);
-    let page = cluster.found("a server that is not ready", unready).await;
+    let page = cluster.wait_for("a server that is not ready", unready).await;
     assert!(page.text.contains("[-]shutdown failed"), "{}", page.text);
     assert_eq!(cluster.get("/livez").await.text, "ok");
     // As upstream's `stop-kubernetes-service-controller`. Other servers learn of it from the Lease.
     let left = async || endpoints(&cluster).await.filter(|count| *count == 0);
-    cluster.found("a Service that leads elsewhere", left).await;
+    cluster.wait_for("a Service that leads elsewhere", left).await;
     let hidden = async || {
         let leases = cluster.get("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases").await.json();
         let address = "apiserver.trireme.io/advertise-address";
-        let shown = |lease: &Value| !lease["metadata"]["annotations"][address].is_null();
-        (!leases["items"].as_array().unwrap().iter().any(shown)).then_some(())
+        let rendered = |lease: &Value| !lease["metadata"]["annotations"][address].is_null();
+        (!leases["items"].as_array().unwrap().iter().any(rendered)).then_some(())
     };
-    cluster.found("a Lease without an address", hidden).await;
+    cluster.wait_for("a Lease without an address", hidden).await;
     // It still accepts writes.
     cluster.namespace("late").await;
-    let (in_order, log) = cluster.ended();
+    let (in_order, log) = cluster.wait_for_exit();
     assert!(in_order, "{log}");
 }
 
 /// As upstream's `WithRetryAfter`.
 #[tokio::test]
-async fn who_comes_too_late_is_sent_elsewhere() {
+async fn late_requests_get_retry_after_during_shutdown() {
     let mut cluster = Cluster::start_with(&["--shutdown-send-retry-after"]).await;
     let path = cluster.namespace("a").await;
     // A client sends its request slowly.
@@ -111,8 +111,8 @@ async fn who_comes_too_late_is_sent_elsewhere() {
     assert!(goes_on.starts_with(b"HTTP/1.1 100 "));
 
     cluster.terminate_api();
-    let late = async || Some(cluster.get("/api/v1/namespaces").await).filter(|answer| answer.status != 200);
-    let late = cluster.found("a refusal", late).await;
+    let late = async || Some(cluster.get("/api/v1/namespaces").await).filter(|response| response.status != 200);
+    let late = cluster.wait_for("a refusal", late).await;
     assert_eq!((late.status, late.text.as_str()), (429, "The apiserver is shutting down, please try again later.\n"));
     assert_eq!(
         (&late.headers["retry-after"], &late.headers["connection"]),
@@ -120,23 +120,23 @@ async fn who_comes_too_late_is_sent_elsewhere() {
     );
     assert_eq!(cluster.get("/livez").await.status, 200);
     drop(slow);
-    let (in_order, log) = cluster.ended();
+    let (in_order, log) = cluster.wait_for_exit();
     assert!(in_order, "{log}");
 }
 
 #[tokio::test]
-async fn clients_are_sent_elsewhere_now_and_then() {
+async fn goaway_chance_makes_clients_reconnect() {
     let cluster = Cluster::start_with(&["--goaway-chance=0.02"]).await;
     let mut sender = cluster.http2().await;
-    let mut answered = 0;
+    let mut responded = 0;
     // The chance is one in fifty, so one of this many requests practically always triggers it.
-    while answered < 5000 && sender.ready().await.is_ok() {
-        let asked = http::Request::get("https://localhost/version").body(Full::new(Bytes::new())).unwrap();
-        let Ok(response) = sender.send_request(asked).await else { break };
+    while responded < 5000 && sender.ready().await.is_ok() {
+        let requested = http::Request::get("https://localhost/version").body(Full::new(Bytes::new())).unwrap();
+        let Ok(response) = sender.send_request(requested).await else { break };
         assert_eq!(response.status(), 200);
         response.into_body().collect().await.unwrap();
-        answered += 1;
+        responded += 1;
     }
-    assert!(answered < 5000, "the connection lasts");
+    assert!(responded < 5000, "the connection lasts");
     assert_eq!(cluster.open_http2("/version").await.status(), 200);
 }

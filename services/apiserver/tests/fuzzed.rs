@@ -7,9 +7,9 @@ use std::path::Path;
 mod bodies;
 
 /// The number of inputs generated from a target's seeds.
-const MADE: usize = 2000;
+const GENERATED: usize = 2000;
 /// The number of failing inputs to report.
-const SHOWN: usize = 5;
+const MAX_REPORTED: usize = 5;
 
 /// Fragments for building inputs, in addition to the seeds.
 const PIECES: [&[u8]; 24] = [
@@ -84,20 +84,20 @@ impl Random {
 }
 
 fn feed(target: &str, body: fn(&[u8])) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(target);
-    let mut paths: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(target);
+    let mut paths: Vec<_> = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     let seeds: Vec<Vec<u8>> = paths.iter().map(|path| std::fs::read(path).unwrap()).collect();
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
-    let made = (0..MADE).map(|_| {
+    let created = (0..GENERATED).map(|_| {
         let mut input = seeds[random.below(seeds.len())].clone();
         for _ in 0..=random.below(4) {
             random.change(&mut input, &seeds);
         }
         input
     });
-    let inputs = seeds.iter().cloned().chain(made.collect::<Vec<_>>());
-    let failed = inputs.filter(|input| catch_unwind(|| body(input)).is_err()).take(SHOWN);
+    let inputs = seeds.iter().cloned().chain(created.collect::<Vec<_>>());
+    let failed = inputs.filter(|input| catch_unwind(|| body(input)).is_err()).take(MAX_REPORTED);
     let failed: Vec<String> = failed.map(|input| input.escape_ascii().to_string()).collect();
     assert!(failed.is_empty(), "{target} fails with\n{}", failed.join("\n"));
 }

@@ -6,16 +6,20 @@ use trireme_pki::{AuthorityName, Identity, Pki};
 use trireme_proto::resources::v1::Request;
 use trireme_testkit::poll;
 
-use crate::harness::{Answer, Cluster, TIMEOUT};
+use crate::harness::{Cluster, TIMEOUT, TestResponse};
 
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/a/leases/l";
 
 /// Retries until the response is as wanted, because authorization and admission see changes with a short delay.
-pub(crate) async fn until(what: &str, ask: impl AsyncFn() -> Answer, wanted: impl Fn(&Answer) -> bool) -> Answer {
-    let look = async || Some(ask().await).filter(|answer| wanted(answer));
-    match poll::found(what, TIMEOUT, look).await {
-        Ok(answer) => answer,
-        Err(error) => panic!("{error}: {:?}", ask().await),
+pub(crate) async fn until(
+    what: &str,
+    request: impl AsyncFn() -> TestResponse,
+    wanted: impl Fn(&TestResponse) -> bool,
+) -> TestResponse {
+    let poll = async || Some(request().await).filter(|response| wanted(response));
+    match poll::found(what, TIMEOUT, poll).await {
+        Ok(response) => response,
+        Err(error) => panic!("{error}: {:?}", request().await),
     }
 }
 
@@ -55,34 +59,35 @@ async fn allow(cluster: &Cluster, verbs: &Value) {
 }
 
 #[tokio::test]
-async fn an_update_that_creates_takes_the_right_to_create() {
+async fn create_on_update_requires_create_permission() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     allow(&cluster, &json!(["update", "patch"])).await;
     let alice = [("impersonate-user", "alice")];
     let lease = json!({"metadata": {"name": "l", "namespace": "a"}, "spec": {"holderIdentity": "me"}}).to_string();
-    let cannot_update = |answer: &Answer| answer.status == 403 && answer.message().contains("cannot update");
+    let cannot_update =
+        |response: &TestResponse| response.status == 403 && response.message().contains("cannot update");
     let put = async || cluster.send("PUT", LEASE, &alice, &lease).await;
-    let refused = until("may update", put, |answer| !cannot_update(answer)).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (403, "Forbidden"), "{}", refused.text);
-    let why = "leases.coordination.k8s.io \"l\" is forbidden: User \"alice\" cannot create resource \"leases\" in API group \
+    let rejected = until("may update", put, |response| !cannot_update(response)).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (403, "Forbidden"), "{}", rejected.text);
+    let reason = "leases.coordination.k8s.io \"l\" is forbidden: User \"alice\" cannot create resource \"leases\" in API group \
                \"coordination.k8s.io\" in the namespace \"a\"";
-    assert_eq!(refused.message(), why);
+    assert_eq!(rejected.message(), reason);
     assert_eq!(cluster.get(LEASE).await.status, 404);
 
     allow(&cluster, &json!(["update", "create"])).await;
-    until("may create", put, |answer| answer.status == 201).await;
+    until("may create", put, |response| response.status == 201).await;
     // Changing an existing object requires no extra permission.
     allow(&cluster, &json!(["patch"])).await;
     let headers = [alice[0], ("content-type", "application/merge-patch+json")];
     let patch = json!({"spec": {"holderIdentity": "you"}}).to_string();
     let changed = async || cluster.send("PATCH", LEASE, &headers, &patch).await;
-    until("may patch", changed, |answer| answer.status != 403).await;
+    until("may patch", changed, |response| response.status != 403).await;
     assert_eq!(cluster.get(LEASE).await.json()["spec"]["holderIdentity"], "you");
 }
 
 #[tokio::test]
-async fn a_patch_makes_nothing() {
+async fn patch_does_not_create() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let patch = json!({"spec": {"holderIdentity": "me"}});
@@ -96,9 +101,9 @@ async fn pod(cluster: &Cluster, ip: &str) -> Value {
     let account = json!({"metadata": {"name": "default"}});
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &account).await;
     let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "i"}]});
-    let made = json!({"metadata": {"name": "p", "labels": {"app": "p"}}, "spec": spec});
-    let made = cluster.post("/api/v1/namespaces/a/pods", &made).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = json!({"metadata": {"name": "p", "labels": {"app": "p"}}, "spec": spec});
+    let created = cluster.post("/api/v1/namespaces/a/pods", &created).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let ready = json!([{"type": "Ready", "status": "True"}]);
     let status = json!({"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": ready});
     let running = cluster.merge("/api/v1/namespaces/a/pods/p/status", &json!({"status": status})).await;
@@ -107,13 +112,13 @@ async fn pod(cluster: &Cluster, ip: &str) -> Value {
 }
 
 #[tokio::test]
-async fn the_proxy_leads_neither_to_the_server_nor_to_its_link() {
+async fn proxy_rejects_loopback_and_link_local_targets() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     // The target that must not be reached, which here is the server itself.
     let port = cluster.https;
-    let not_allowed = |answer: &Answer| {
-        assert_eq!((answer.status, answer.message().as_str()), (400, "address not allowed"), "{}", answer.text);
+    let not_allowed = |response: &TestResponse| {
+        assert_eq!((response.status, response.message().as_str()), (400, "address not allowed"), "{}", response.text);
     };
     pod(&cluster, "127.0.0.1").await;
     not_allowed(&cluster.get(&format!("/api/v1/namespaces/a/pods/https:p:{port}/proxy/version")).await);
@@ -137,14 +142,14 @@ async fn the_proxy_leads_neither_to_the_server_nor_to_its_link() {
         "ports": [{"name": "", "port": port}],
         "endpoints": [{"addresses": ["192.0.2.7"]}],
     });
-    let made = cluster.post("/apis/discovery.k8s.io/v1/namespaces/a/endpointslices", &slice).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post("/apis/discovery.k8s.io/v1/namespaces/a/endpointslices", &slice).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let none = cluster.get("/api/v1/namespaces/a/services/s/proxy/").await;
     assert_eq!((none.status, none.message().as_str()), (503, "no endpoints available for service \"s\""));
 }
 
 #[tokio::test]
-async fn only_an_eviction_that_is_made_costs_budget() {
+async fn only_a_successful_eviction_consumes_budget() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let pod = pod(&cluster, "192.0.2.7").await;
@@ -172,9 +177,9 @@ async fn only_an_eviction_that_is_made_costs_budget() {
     };
     let left = async || cluster.get(&format!("{budgets}/b")).await.json()["status"]["disruptionsAllowed"].clone();
     for preconditions in [json!({"uid": "other"}), json!({"resourceVersion": "1"})] {
-        let refused = evict(preconditions).await;
-        assert_eq!((refused.status, refused.reason().as_str()), (409, "Conflict"), "{}", refused.text);
-        assert!(refused.message().contains("in the precondition"), "{}", refused.text);
+        let rejected = evict(preconditions).await;
+        assert_eq!((rejected.status, rejected.reason().as_str()), (409, "Conflict"), "{}", rejected.text);
+        assert!(rejected.message().contains("in the precondition"), "{}", rejected.text);
     }
     for (namespace, options, code) in [
         ("b", json!({}), 400),
@@ -192,13 +197,13 @@ async fn only_an_eviction_that_is_made_costs_budget() {
     assert_eq!(evicted.status, 201, "{}", evicted.text);
     assert_eq!(left().await, 0);
     let budget = cluster.get(&format!("{budgets}/b")).await.json();
-    let said =
+    let message =
         ["type", "status", "reason", "observedGeneration"].map(|field| &budget["status"]["conditions"][0][field]);
-    assert_eq!(json!(said), json!(["DisruptionAllowed", "False", "InsufficientPods", 1]));
+    assert_eq!(json!(message), json!(["DisruptionAllowed", "False", "InsufficientPods", 1]));
 }
 
 #[tokio::test]
-async fn a_node_names_no_claims_and_no_other_node() {
+async fn node_may_not_reference_claims_or_other_nodes() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     pod(&cluster, "192.0.2.7").await;
@@ -210,10 +215,10 @@ async fn a_node_names_no_claims_and_no_other_node() {
         (json!({"nodeAllocatableResourceClaimStatuses": [claim]}), "node allocatable resource claim statuses"),
     ] {
         let patch = json!({"status": status}).to_string();
-        let refused = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &patching, &patch).await;
-        assert_eq!(refused.message(), format!("pods \"p\" is forbidden: node \"n\" cannot update {what}"));
+        let rejected = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &patching, &patch).await;
+        assert_eq!(rejected.message(), format!("pods \"p\" is forbidden: node \"n\" cannot update {what}"));
     }
-    let ask = async |name: &str| {
+    let send = async |name: &str| {
         let mut params = rcgen::CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
         let pem = params.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
@@ -223,12 +228,12 @@ async fn a_node_names_no_claims_and_no_other_node() {
         let body = json!({"metadata": {"name": "r"}, "spec": spec}).to_string();
         cluster.send("POST", "/apis/certificates.k8s.io/v1/certificatesigningrequests", &node, &body).await
     };
-    assert!(ask("system:node:m").await.message().ends_with("can only create a node CSR with CN=system:node:n"));
-    assert_eq!(ask("system:node:n").await.status, 201);
+    assert!(send("system:node:m").await.message().ends_with("can only create a node CSR with CN=system:node:n"));
+    assert_eq!(send("system:node:n").await.status, 201);
 }
 
 #[tokio::test]
-async fn without_privileged_containers_there_are_none() {
+async fn privileged_containers_can_be_disallowed() {
     let cluster = Cluster::start_with(&["--allow-privileged=false"]).await;
     cluster.namespace("a").await;
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
@@ -237,24 +242,24 @@ async fn without_privileged_containers_there_are_none() {
         json!({"containers": [container]})
     };
     let pod = |privileged: bool| json!({"metadata": {"name": "p"}, "spec": spec(privileged)});
-    let refused = cluster.post("/api/v1/namespaces/a/pods", &pod(true)).await;
-    assert_eq!(refused.status, 422, "{}", refused.text);
-    let why =
+    let rejected = cluster.post("/api/v1/namespaces/a/pods", &pod(true)).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text);
+    let reason =
         "Pod \"p\" is invalid: spec.containers[0].securityContext.privileged: Forbidden: disallowed by cluster policy";
-    assert_eq!(refused.message(), why);
+    assert_eq!(rejected.message(), reason);
     assert_eq!(cluster.post("/api/v1/namespaces/a/pods", &pod(false)).await.status, 201);
     let template = json!({"metadata": {"labels": {"app": "d"}}, "spec": spec(true)});
     let deployment = json!({
         "metadata": {"name": "d"},
         "spec": {"selector": {"matchLabels": {"app": "d"}}, "template": template},
     });
-    let refused = cluster.post("/apis/apps/v1/namespaces/a/deployments", &deployment).await;
-    assert_eq!(refused.status, 422, "{}", refused.text);
-    assert!(refused.message().contains("spec.template.spec.containers[0].securityContext.privileged"));
+    let rejected = cluster.post("/apis/apps/v1/namespaces/a/deployments", &deployment).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text);
+    assert!(rejected.message().contains("spec.template.spec.containers[0].securityContext.privileged"));
 }
 
 #[tokio::test]
-async fn a_front_proxy_names_the_user_in_the_headers_that_flags_name() {
+async fn front_proxy_uses_the_configured_headers() {
     let mut cluster = Cluster::new();
     let pki = Pki::open(&cluster.pki("")).unwrap();
     pki.issue(&Identity::front_proxy_client()).unwrap();
@@ -266,7 +271,7 @@ async fn a_front_proxy_names_the_user_in_the_headers_that_flags_name() {
         "--requestheader-username-headers=Remote-User",
     ]);
     cluster.ready().await;
-    let mut door = cluster.door("front-proxy-client").await;
+    let mut grpc = cluster.grpc_client("front-proxy-client").await;
     let message = Request {
         verb: "get".to_owned(),
         version: "v1".to_owned(),
@@ -276,6 +281,6 @@ async fn a_front_proxy_names_the_user_in_the_headers_that_flags_name() {
     };
     let mut call = tonic::Request::new(message);
     call.metadata_mut().insert("remote-user", "carol".parse().unwrap());
-    let refused = door.r#do(call).await.unwrap_err();
-    assert!(refused.message().contains("User \"carol\" cannot get resource \"nodes\""), "{refused:?}");
+    let rejected = grpc.r#do(call).await.unwrap_err();
+    assert!(rejected.message().contains("User \"carol\" cannot get resource \"nodes\""), "{rejected:?}");
 }

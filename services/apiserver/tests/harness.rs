@@ -37,14 +37,14 @@ pub(crate) struct Cluster {
 
 /// An HTTP response.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
+pub(crate) struct TestResponse {
     pub(crate) status: u16,
     pub(crate) headers: http::HeaderMap,
     pub(crate) text: String,
 }
 
 /// A client of the gRPC endpoint.
-pub(crate) type Door = trireme_proto::resources::v1::resources_client::ResourcesClient<tonic::transport::Channel>;
+pub(crate) type GrpcClient = trireme_proto::resources::v1::resources_client::ResourcesClient<tonic::transport::Channel>;
 
 /// The lines of a watch.
 pub(crate) struct Lines {
@@ -85,10 +85,10 @@ impl Cluster {
     }
 
     pub(crate) fn start_store(&mut self) {
-        let program = program("trireme-store");
+        let executable = binary("trireme-store");
         let (clients, peers) = (url(self.store_port), url(self.peer_port));
         let file = |name: &str| self.pki(name).display().to_string();
-        let child = Command::new(program)
+        let child = Command::new(executable)
             .args(["--name=store-1", "--client-cert-auth"])
             .arg(format!("--data-dir={}", self.dir.path().join("store").display()))
             .arg(format!("--listen-client-urls={clients}"))
@@ -138,14 +138,14 @@ impl Cluster {
     }
 
     /// Waits for the API server to exit. Returns whether it exited cleanly, and its log.
-    pub(crate) fn ended(&mut self) -> (bool, String) {
+    pub(crate) fn wait_for_exit(&mut self) -> (bool, String) {
         let child = self.api.as_mut().unwrap();
         let status = poll::until("the end", TIMEOUT, || child.try_wait()?.context("it runs on")).unwrap();
         (status.success(), self.log())
     }
 
     /// The API server's peak memory, in MiB.
-    pub(crate) fn peak(&self) -> u64 {
+    pub(crate) fn peak_memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.api.as_ref().unwrap().id())).unwrap();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         peak.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1024
@@ -174,16 +174,17 @@ impl Cluster {
 
     /// Waits until the API server is ready.
     pub(crate) async fn ready(&self) {
-        let ready = async || self.try_send("GET", "/readyz", &[], "").await.ok().filter(|answer| answer.status == 200);
-        self.found("readiness", ready).await;
+        let ready =
+            async || self.try_send("GET", "/readyz", &[], "").await.ok().filter(|response| response.status == 200);
+        self.wait_for("readiness", ready).await;
     }
 
-    /// Polls until `look` returns a value. On timeout it shows the API server's log.
-    pub(crate) async fn found<T, F>(&self, what: &str, look: impl FnMut() -> F) -> T
+    /// Polls until `poll` returns a value. On timeout it shows the API server's log.
+    pub(crate) async fn wait_for<T, F>(&self, what: &str, poll: impl FnMut() -> F) -> T
     where
         F: Future<Output = Option<T>>,
     {
-        poll::found(what, TIMEOUT, look).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
+        poll::found(what, TIMEOUT, poll).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
     }
 
     /// Sends one request as the administrator.
@@ -193,7 +194,7 @@ impl Cluster {
         path: &str,
         headers: &[(&str, &str)],
         body: impl AsRef<[u8]>,
-    ) -> Answer {
+    ) -> TestResponse {
         self.try_send(method, path, headers, body).await.unwrap()
     }
 
@@ -203,11 +204,11 @@ impl Cluster {
         path: &str,
         headers: &[(&str, &str)],
         body: impl AsRef<[u8]>,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<TestResponse> {
         let response = self.open(method, path, headers, body).await?;
         let (head, body) = response.into_parts();
         let text = String::from_utf8_lossy(&body.collect().await?.to_bytes()).into_owned();
-        Ok(Answer { status: head.status.as_u16(), headers: head.headers, text })
+        Ok(TestResponse { status: head.status.as_u16(), headers: head.headers, text })
     }
 
     /// The bytes of a response.
@@ -284,10 +285,10 @@ impl Cluster {
             if chunked { "Transfer-Encoding: chunked\r\n\r\n1\r\n{" } else { "Content-Length: 3000000\r\n\r\n{" }
         );
         tls.write_all(head.as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // It does not matter here whether the connection closes cleanly.
-        let _ = tokio::time::timeout(TIMEOUT, tls.read_to_end(&mut answer)).await.expect("it stays open");
-        String::from_utf8_lossy(&answer).into_owned()
+        let _ = tokio::time::timeout(TIMEOUT, tls.read_to_end(&mut response)).await.expect("it stays open");
+        String::from_utf8_lossy(&response).into_owned()
     }
 
     /// Opens a connection without sending anything.
@@ -310,19 +311,19 @@ impl Cluster {
         Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> TestResponse {
         self.send("GET", path, &[], "").await
     }
 
-    pub(crate) async fn post(&self, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> TestResponse {
         self.send("POST", path, &[], &body.to_string()).await
     }
 
-    pub(crate) async fn put(&self, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn put(&self, path: &str, body: &Value) -> TestResponse {
         self.send("PUT", path, &[], &body.to_string()).await
     }
 
-    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> Answer {
+    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> TestResponse {
         self.send("PATCH", path, &[("content-type", "application/merge-patch+json")], &patch.to_string()).await
     }
 
@@ -332,19 +333,19 @@ impl Cluster {
         let binding = json!({"metadata": {"name": user}, "roleRef": {"kind": "ClusterRole", "name": user},
             "subjects": [{"kind": "User", "name": user}]});
         for (resource, object) in [("clusterroles", role), ("clusterrolebindings", binding)] {
-            let made = self.post(&format!("/apis/rbac.authorization.k8s.io/v1/{resource}"), &object).await;
-            assert_eq!(made.status, 201, "{}", made.text);
+            let created = self.post(&format!("/apis/rbac.authorization.k8s.io/v1/{resource}"), &object).await;
+            assert_eq!(created.status, 201, "{}", created.text);
         }
     }
 
-    pub(crate) async fn delete(&self, path: &str) -> Answer {
+    pub(crate) async fn delete(&self, path: &str) -> TestResponse {
         self.send("DELETE", path, &[], "").await
     }
 
     /// Creates a namespace that is ready for objects, and returns the path of its ConfigMaps.
     pub(crate) async fn namespace(&self, name: &str) -> String {
-        let made = self.post("/api/v1/namespaces", &json!({"metadata": {"name": name}})).await;
-        assert_eq!(made.status, 201, "{}", made.text);
+        let created = self.post("/api/v1/namespaces", &json!({"metadata": {"name": name}})).await;
+        assert_eq!(created.status, 201, "{}", created.text);
         format!("/api/v1/namespaces/{name}/configmaps")
     }
 
@@ -382,12 +383,12 @@ impl Cluster {
     }
 
     /// Connects to the gRPC endpoint as the component with this name.
-    pub(crate) async fn door(&self, identity: &str) -> Door {
-        self.try_door(identity).await.unwrap()
+    pub(crate) async fn grpc_client(&self, identity: &str) -> GrpcClient {
+        self.try_grpc_client(identity).await.unwrap()
     }
 
     /// The same, for when the endpoint may not be listening yet.
-    pub(crate) async fn try_door(&self, identity: &str) -> Result<Door, tonic::transport::Error> {
+    pub(crate) async fn try_grpc_client(&self, identity: &str) -> Result<GrpcClient, tonic::transport::Error> {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
         let read = |name: &str| std::fs::read(self.pki(name)).unwrap();
         let tls = ClientTlsConfig::new()
@@ -395,7 +396,7 @@ impl Cluster {
             .ca_certificate(Certificate::from_pem(read("ca.crt")))
             .identity(Identity::from_pem(read(&format!("{identity}.crt")), read(&format!("{identity}.key"))));
         let channel = Endpoint::from_shared(url(self.resources)).unwrap().tls_config(tls).unwrap();
-        channel.connect().await.map(Door::new)
+        channel.connect().await.map(GrpcClient::new)
     }
 }
 
@@ -408,7 +409,7 @@ impl Drop for Cluster {
 
 // === impl Answer ===
 
-impl Answer {
+impl TestResponse {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {}", self.text))
     }
@@ -488,7 +489,7 @@ fn make_pki(dir: &Path) -> String {
 }
 
 /// The path of another binary of this workspace.
-fn program(name: &str) -> PathBuf {
+fn binary(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_BIN_EXE_trireme-apiserver")).with_file_name(name);
     assert!(path.exists(), "{} is missing: `cargo build -p {name}`", path.display());
     path

@@ -37,7 +37,7 @@ fn page(name: &str, checks: &[&str], excluded: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn checks_are_upstreams_by_name_and_order() {
+async fn checks_match_upstream_names_and_order() {
     let cluster = Cluster::start().await;
     let live = cluster.get("/livez?verbose").await;
     assert_eq!((live.status, live.text.as_str()), (200, page("livez", &LIVE, &[]).as_str()));
@@ -68,10 +68,10 @@ async fn without_the_store_it_is_neither_live_nor_ready() {
     let mut cluster = Cluster::start().await;
     cluster.kill_store();
     for page in ["livez", "readyz"] {
-        let sick = cluster.get(&format!("/{page}")).await;
-        assert_eq!(sick.status, 500);
-        assert!(sick.text.contains("[-]etcd failed: reason withheld\n"), "{}", sick.text);
-        assert!(sick.text.ends_with(&format!("{page} check failed\n")), "{}", sick.text);
+        let unhealthy = cluster.get(&format!("/{page}")).await;
+        assert_eq!(unhealthy.status, 500);
+        assert!(unhealthy.text.contains("[-]etcd failed: reason withheld\n"), "{}", unhealthy.text);
+        assert!(unhealthy.text.ends_with(&format!("{page} check failed\n")), "{}", unhealthy.text);
         assert_eq!(cluster.get(&format!("/{page}?exclude=etcd&exclude=etcd-readiness")).await.text, "ok");
     }
     let one = cluster.get("/livez/etcd").await;

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 /// Computes the response from a path and a review. `None` leaves the caller waiting.
-type Answer = dyn Fn(&str, &Value) -> Option<Value> + Send + Sync;
+type Responder = dyn Fn(&str, &Value) -> Option<Value> + Send + Sync;
 
 /// A running webhook.
 pub(crate) struct Hook {
@@ -29,47 +29,47 @@ type Seen = Arc<Mutex<Vec<(String, Value)>>>;
 
 impl Hook {
     /// Starts a webhook with a certificate for 127.0.0.1 and for the Service `hook` in the namespace `a`.
-    pub(crate) async fn start(answer: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static) -> Self {
+    pub(crate) async fn start(respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static) -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
-        Self::serving(rustls::ServerConfig::builder().with_no_client_auth(), answer).await
+        Self::serving(rustls::ServerConfig::builder().with_no_client_auth(), respond).await
     }
 
     /// The same, but requires a client certificate from this CA.
     pub(crate) async fn demanding(
         authority: &Path,
-        answer: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
+        respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
     ) -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(authority).unwrap()).unwrap();
         let verifier = rustls::server::WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap();
-        Self::serving(rustls::ServerConfig::builder().with_client_cert_verifier(verifier), answer).await
+        Self::serving(rustls::ServerConfig::builder().with_client_cert_verifier(verifier), respond).await
     }
 
     async fn serving(
         config: rustls::ConfigBuilder<rustls::ServerConfig, rustls::server::WantsServerCert>,
-        answer: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
+        respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
     ) -> Self {
         let names = ["127.0.0.1", "hook.a.svc"].map(str::to_owned);
-        let made = rcgen::generate_simple_self_signed(names).unwrap();
-        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
-        let config = config.with_single_cert(vec![made.cert.der().clone()], key).unwrap();
+        let created = rcgen::generate_simple_self_signed(names).unwrap();
+        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(created.signing_key.serialize_der()));
+        let config = config.with_single_cert(vec![created.cert.der().clone()], key).unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (seen, answer): (Seen, Arc<Answer>) = (Arc::default(), Arc::new(answer));
+        let (seen, respond): (Seen, Arc<Responder>) = (Arc::default(), Arc::new(respond));
         let seeing = seen.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, seen, answer) = (acceptor.clone(), seeing.clone(), answer.clone());
+                let (acceptor, seen, respond) = (acceptor.clone(), seeing.clone(), respond.clone());
                 tokio::spawn(async move {
                     if let Ok(stream) = acceptor.accept(stream).await {
-                        let _ = serve(BufReader::new(stream), &seen, &*answer).await;
+                        let _ = serve(BufReader::new(stream), &seen, &*respond).await;
                     }
                 });
             }
         });
-        Self { port, bundle: STANDARD.encode(made.cert.pem()), seen }
+        Self { port, bundle: STANDARD.encode(created.cert.pem()), seen }
     }
 
     /// A client configuration that uses its URL.
@@ -94,15 +94,15 @@ impl Hook {
     }
 
     /// The reviews sent to a path, in order.
-    pub(crate) fn heard(&self, path: &str) -> Vec<Value> {
+    pub(crate) fn reviews(&self, path: &str) -> Vec<Value> {
         let seen = self.seen.lock().unwrap();
-        let at = seen.iter().filter(|(asked, _)| asked.split('?').next() == Some(path));
+        let at = seen.iter().filter(|(requested, _)| requested.split('?').next() == Some(path));
         at.map(|(_, document)| document.clone()).collect()
     }
 
     /// The requests in the reviews sent to a path, in order.
-    pub(crate) fn asked(&self, path: &str) -> Vec<Value> {
-        self.heard(path).iter().map(|review| review["request"].clone()).collect()
+    pub(crate) fn requests(&self, path: &str) -> Vec<Value> {
+        self.reviews(path).iter().map(|review| review["request"].clone()).collect()
     }
 }
 
@@ -110,7 +110,7 @@ impl Hook {
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: BufReader<S>,
     seen: &Seen,
-    answer: &Answer,
+    respond: &Responder,
 ) -> std::io::Result<()> {
     loop {
         let (mut path, mut length, mut line) = (String::new(), 0, String::new());
@@ -134,18 +134,18 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         seen.lock().unwrap().push((path.clone(), review.clone()));
         // A review without a `request` is passed whole, and the handler returns the whole response.
         let request = Some(&review["request"]).filter(|request| !request.is_null());
-        let Some(mut response) = answer(&path, request.unwrap_or(&review)) else {
+        let Some(mut response) = respond(&path, request.unwrap_or(&review)) else {
             return std::future::pending().await;
         };
         if let Some(request) = request {
             response["uid"] = request["uid"].clone();
             response = json!({"kind": review["kind"], "apiVersion": review["apiVersion"], "response": response});
         }
-        let answer = response.to_string();
+        let respond = response.to_string();
         let head =
-            format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n", answer.len());
+            format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n", respond.len());
         stream.write_all(head.as_bytes()).await?;
-        stream.write_all(answer.as_bytes()).await?;
+        stream.write_all(respond.as_bytes()).await?;
         stream.flush().await?;
     }
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use trireme_proto::store::v1::Cause;
 
 use crate::causes::{cause, trace};
-use crate::harness::{Answer, Cluster};
+use crate::harness::{Cluster, TestResponse};
 
 const APPLY: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 const SCHEDULER: [(&str, &str); 1] = [("impersonate-user", "system:kube-scheduler")];
@@ -13,10 +13,10 @@ const OPERATOR: [(&str, &str); 1] = [("impersonate-user", "system:serviceaccount
 const KEY: &str = "/registry/pods/a/p";
 
 /// Creates an object as the administrator, in one apply.
-async fn applied(cluster: &Cluster, path: &str, object: &Value) -> Answer {
-    let made = cluster.send("POST", path, &[("traceparent", APPLY)], &object.to_string()).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    made
+async fn applied(cluster: &Cluster, path: &str, object: &Value) -> TestResponse {
+    let created = cluster.send("POST", path, &[("traceparent", APPLY)], &object.to_string()).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    created
 }
 
 async fn pod(cluster: &Cluster) {
@@ -26,7 +26,7 @@ async fn pod(cluster: &Cluster) {
     applied(cluster, "/api/v1/namespaces/a/pods", &pod).await;
 }
 
-async fn bind(cluster: &Cluster) -> Answer {
+async fn bind(cluster: &Cluster) -> TestResponse {
     let binding = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n1"}}).to_string();
     let bound = cluster.send("POST", "/api/v1/namespaces/a/pods/p/binding", &SCHEDULER, &binding).await;
     assert_eq!(bound.status, 201, "{}", bound.text);
@@ -34,8 +34,8 @@ async fn bind(cluster: &Cluster) -> Answer {
 }
 
 /// The request's own span, from the response.
-fn span(answer: &Answer) -> &str {
-    answer.headers["traceparent"].to_str().unwrap()
+fn span(response: &TestResponse) -> &str {
+    response.headers["traceparent"].to_str().unwrap()
 }
 
 /// The attributes and the parent of the API server's span with this name and cause.
@@ -52,10 +52,10 @@ fn id(span: &str) -> &str {
 }
 
 #[tokio::test]
-async fn a_stock_schedulers_binding_and_a_stock_kubelets_report() {
+async fn infers_causes_for_a_stock_scheduler_and_kubelet() {
     let cluster = Cluster::start().await;
     pod(&cluster).await;
-    let made = cause(&cluster, KEY).await;
+    let created = cause(&cluster, KEY).await;
     let binding = bind(&cluster).await;
     assert_eq!(trace(span(&binding)), trace(APPLY));
     let bound = cause(&cluster, KEY).await;
@@ -63,14 +63,14 @@ async fn a_stock_schedulers_binding_and_a_stock_kubelets_report() {
     let expected = Cause {
         cause: span(&binding).to_owned(),
         intent: span(&binding).to_owned(),
-        intent_unix_nanos: made.intent_unix_nanos,
+        intent_unix_nanos: created.intent_unix_nanos,
         inferred: true,
         ..bound.clone()
     };
     assert_eq!(bound, expected);
     let (attributes, parent) =
         finished(&cluster, "POST /api/v1/namespaces/{namespace}/pods/{name}/binding", "inferred").await;
-    assert_eq!(parent, id(&made.intent));
+    assert_eq!(parent, id(&created.intent));
     for (name, value) in [
         ("cause", "inferred"),
         ("enduser.id", "system:kube-scheduler"),
@@ -94,7 +94,7 @@ async fn a_stock_schedulers_binding_and_a_stock_kubelets_report() {
 }
 
 #[tokio::test]
-async fn an_operator_reacts_to_what_controls_its_objects() {
+async fn infers_an_operators_cause_from_the_owner() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let role = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"});
@@ -108,13 +108,13 @@ async fn an_operator_reacts_to_what_controls_its_objects() {
         "apiVersion": "v1", "kind": "ConfigMap", "name": "parent", "uid": parent["metadata"]["uid"], "controller": true,
     });
     let child = json!({"metadata": {"name": "child", "ownerReferences": [owner]}}).to_string();
-    let made = cluster.send("POST", &maps, &OPERATOR, &child).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(trace(span(&made)), trace(APPLY));
+    let created = cluster.send("POST", &maps, &OPERATOR, &child).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(trace(span(&created)), trace(APPLY));
     let (attributes, _) = finished(&cluster, "POST /api/v1/namespaces/{namespace}/configmaps", "inferred").await;
     assert_eq!(attributes["k8s.object.name"], "child", "{attributes}");
     let stored = cause(&cluster, "/registry/configmaps/a/child").await;
-    assert!(stored.inferred && stored.cause == span(&made), "{stored:?}");
+    assert!(stored.inferred && stored.cause == span(&created), "{stored:?}");
     let headers = [&OPERATOR[..], &[("content-type", "application/merge-patch+json")]].concat();
     let changed = cluster.send("PATCH", &format!("{maps}/child"), &headers, "{\"data\":{\"k\":\"1\"}}").await;
     assert_eq!(trace(span(&changed)), trace(APPLY), "{}", changed.text);
@@ -135,7 +135,7 @@ async fn an_operator_reacts_to_what_controls_its_objects() {
 }
 
 #[tokio::test]
-async fn an_apply_is_over_some_time() {
+async fn intent_expires_after_the_trace_window() {
     let cluster = Cluster::start_with(&["--trace-window=0"]).await;
     pod(&cluster).await;
     let binding = bind(&cluster).await;

@@ -68,9 +68,9 @@ impl KeyManagementService for Plugin {
 /// The plugin key with which a stored Secret is encrypted.
 async fn stored(cluster: &Cluster, name: &str) -> String {
     let value = cluster.stored(&format!("/registry/secrets/a/{name}")).await;
-    let sealed = value.strip_prefix(b"k8s:enc:kms:v2:plugin:").expect("not sealed by the plugin");
-    assert!(!sealed.windows(6).any(|part| part == b"hidden"));
-    let object = <api::EncryptedObject as prost::Message>::decode(sealed).unwrap();
+    let encrypted = value.strip_prefix(b"k8s:enc:kms:v2:plugin:").expect("not encrypted by the plugin");
+    assert!(!encrypted.windows(6).any(|part| part == b"hidden"));
+    let object = <api::EncryptedObject as prost::Message>::decode(encrypted).unwrap();
     assert_eq!(object.encrypted_dek_source_type(), api::EncryptedDekSourceType::HkdfSha256XnonceAesGcmSeed);
     assert_eq!(object.annotations["local-kek.kms.kubernetes.io"], "encrypted-local-kek");
     object.key_id
@@ -78,12 +78,12 @@ async fn stored(cluster: &Cluster, name: &str) -> String {
 
 async fn write(cluster: &Cluster, name: &str) {
     let secret = json!({"metadata": {"name": name}, "stringData": {"word": "hidden"}});
-    let made = cluster.post("/api/v1/namespaces/a/secrets", &secret).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post("/api/v1/namespaces/a/secrets", &secret).await;
+    assert_eq!(created.status, 201, "{}", created.text);
 }
 
 #[tokio::test]
-async fn a_plugin_keeps_the_keys_of_secrets() {
+async fn kms_plugin_encrypts_secrets() {
     let mut cluster = Cluster::new();
     let socket = cluster.dir.path().join("kms.sock");
     let configuration = cluster.dir.path().join("kms.yaml");
@@ -119,13 +119,14 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
     cluster.kill_api();
     plugin.broken.store(true, Ordering::SeqCst);
     cluster.start_api(&[&flag]);
-    let sick = async || cluster.try_send("GET", "/readyz", &[], "").await.ok().filter(|answer| answer.status == 500);
-    let only_kms = async || sick().await.filter(|answer| answer.text.matches("[-]").count() == 1);
-    let sick = cluster.found("the plugin's trouble", only_kms).await;
-    assert!(sick.text.contains("[-]kms-providers failed: reason withheld\n"), "{}", sick.text);
+    let unhealthy =
+        async || cluster.try_send("GET", "/readyz", &[], "").await.ok().filter(|response| response.status == 500);
+    let only_kms = async || unhealthy().await.filter(|response| response.text.matches("[-]").count() == 1);
+    let unhealthy = cluster.wait_for("the plugin's trouble", only_kms).await;
+    assert!(unhealthy.text.contains("[-]kms-providers failed: reason withheld\n"), "{}", unhealthy.text);
     assert_eq!(cluster.get("/livez").await.status, 200);
-    let refused = cluster.get("/api/v1/namespaces/a/secrets").await;
-    assert!(refused.status == 500 && refused.text.contains("failed to decrypt DEK"), "{}", refused.text);
+    let rejected = cluster.get("/api/v1/namespaces/a/secrets").await;
+    assert!(rejected.status == 500 && rejected.text.contains("failed to decrypt DEK"), "{}", rejected.text);
     let secret = json!({"metadata": {"name": "third"}});
     assert_eq!(cluster.post("/api/v1/namespaces/a/secrets", &secret).await.status, 500);
     // Everything else keeps working.
@@ -137,7 +138,7 @@ async fn a_plugin_keeps_the_keys_of_secrets() {
         let secrets = cluster.get("/api/v1/namespaces/a/secrets").await;
         (secrets.status == 200 && secrets.json()["items"].as_array()?.len() == 2).then_some(())
     };
-    cluster.found("the secrets", all).await;
+    cluster.wait_for("the secrets", all).await;
     write(&cluster, "third").await;
 
     // A new seed does not cause a rewrite, but a new key does, even one that appears at runtime (the server polls every

@@ -12,7 +12,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn pages_show_one_state() {
+async fn pages_share_one_snapshot() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     for name in ["a", "b", "c", "d", "e"] {
@@ -22,8 +22,8 @@ async fn pages_show_one_state() {
     assert_eq!(names(&first), ["a", "b"]);
     assert_eq!(first["metadata"]["remainingItemCount"], 3);
     let at_a_version = format!("{maps}?resourceVersion=1&continue={}", first["metadata"]["continue"].as_str().unwrap());
-    let why = "specifying resource version is not allowed when using continue";
-    assert_eq!(cluster.get(&at_a_version).await.message(), why);
+    let reason = "specifying resource version is not allowed when using continue";
+    assert_eq!(cluster.get(&at_a_version).await.message(), reason);
     // Changes between pages are not visible.
     cluster.post(&maps, &json!({"metadata": {"name": "bb"}})).await;
     cluster.delete(&format!("{maps}/d")).await;
@@ -39,7 +39,7 @@ async fn pages_show_one_state() {
 }
 
 #[tokio::test]
-async fn a_long_list_comes_whole_however_it_is_asked_for() {
+async fn long_list_is_complete_in_every_encoding() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     for name in ["a", "b", "c"] {
@@ -47,13 +47,13 @@ async fn a_long_list_comes_whole_however_it_is_asked_for() {
         assert_eq!(cluster.post(&maps, &map).await.status, 201);
     }
     let gzip = [("accept-encoding", "gzip")];
-    let answers = [
+    let responses = [
         cluster.open("GET", &maps, &[], "").await.unwrap(),
         cluster.open_http2(&maps).await,
         cluster.open("GET", &maps, &gzip, "").await.unwrap(),
     ];
-    for (answer, compressed) in answers.into_iter().zip([false, false, true]) {
-        let (head, body) = answer.into_parts();
+    for (response, compressed) in responses.into_iter().zip([false, false, true]) {
+        let (head, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         assert_eq!(head.headers.contains_key("content-encoding"), compressed);
         // As upstream, a compressed response is streamed, so its length is not known in advance.
@@ -72,12 +72,12 @@ async fn a_long_list_comes_whole_however_it_is_asked_for() {
 }
 
 #[tokio::test]
-async fn versions_are_honoured() {
+async fn honors_resource_versions() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let made = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
+    let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     cluster.post(&maps, &json!({"metadata": {"name": "y"}})).await;
-    let at = made.version();
+    let at = created.version();
     let exact = cluster.get(&format!("{maps}?resourceVersion={at}&resourceVersionMatch=Exact")).await.json();
     assert_eq!(names(&exact), ["x"]);
     assert_eq!(exact["metadata"]["resourceVersion"].as_str(), Some(at.as_str()));
@@ -96,9 +96,9 @@ async fn fields_select_what_a_kind_offers() {
     cluster.post(&maps, &json!({"metadata": {"name": "y"}})).await;
     let one = cluster.get("/api/v1/configmaps?fieldSelector=metadata.name%3Dx,metadata.namespace%3Da").await.json();
     assert_eq!(names(&one), ["x"]);
-    let refused = cluster.get(&format!("{maps}?fieldSelector=data.n%3Dc1")).await;
-    assert_eq!(refused.status, 400);
-    assert!(refused.message().contains("is not a known field selector"));
+    let rejected = cluster.get(&format!("{maps}?fieldSelector=data.n%3Dc1")).await;
+    assert_eq!(rejected.status, 400);
+    assert!(rejected.message().contains("is not a known field selector"));
 }
 
 #[tokio::test]

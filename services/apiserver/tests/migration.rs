@@ -20,7 +20,7 @@ async fn restart(cluster: &mut Cluster, providers: &[&Value]) {
 
 /// The steps of "Encrypting Confidential Data at Rest". Each round drops the key that the previous round replaced.
 #[tokio::test]
-async fn secrets_move_from_key_to_key() {
+async fn rotates_secret_encryption_keys() {
     const SECRET: &str = "/api/v1/namespaces/a/secrets/s";
     let key = |number: u8| json!({"name": format!("key{number}"), "secret": STANDARD.encode([number; 32])});
     let mut former = json!({"identity": {}});
@@ -49,7 +49,7 @@ async fn secrets_move_from_key_to_key() {
 
 /// The scenario from KEP-3926.
 #[tokio::test]
-async fn a_secret_whose_key_is_lost_is_deleted_by_who_may() {
+async fn undecryptable_secret_needs_unsafe_delete_permission() {
     const SECRETS: &str = "/api/v1/namespaces/a/secrets";
     let mut cluster = Cluster::new();
     cluster.start_store();
@@ -62,11 +62,11 @@ async fn a_secret_whose_key_is_lost_is_deleted_by_who_may() {
     let rule = json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["delete"]});
     cluster.grant("alice", &rule).await;
     let forced = |path: &str| format!("{SECRETS}{path}ignoreStoreReadErrorWithClusterBreakingPotential=true");
-    let refused = cluster.send("DELETE", &forced("/lost?"), &[("impersonate-user", "alice")], "").await;
+    let rejected = cluster.send("DELETE", &forced("/lost?"), &[("impersonate-user", "alice")], "").await;
     assert!(
-        refused.message().contains(r#"not permitted to do "unsafe-delete-ignore-read-errors""#),
+        rejected.message().contains(r#"not permitted to do "unsafe-delete-ignore-read-errors""#),
         "{}",
-        refused.text
+        rejected.text
     );
     assert_eq!(cluster.delete(&format!("{SECRETS}/lost")).await.status, 500);
     for (path, status) in [
@@ -101,7 +101,7 @@ async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {
     let change =
         async |versions: Value| cluster.merge(DEFINITION, &json!({"spec": {"versions": versions}})).await.status;
     let migrate = async || -> Value {
-        cluster.found("a write", async || cluster.rewrite(&object).await.then_some(())).await;
+        cluster.wait_for("a write", async || cluster.rewrite(&object).await.then_some(())).await;
         assert!(!cluster.rewrite(&object).await);
         serde_json::from_slice(&cluster.stored("/registry/stable.example.com/crontabs/a/x").await).unwrap()
     };

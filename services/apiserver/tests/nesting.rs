@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::{Answer, Cluster};
+use crate::harness::{Cluster, TestResponse};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const NESTS: &str = "/apis/example.com/v1/nests";
@@ -32,21 +32,21 @@ async fn define(cluster: &Cluster, spec: &str) {
         "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
     }});
     is(201, &cluster.send("POST", DEFINITIONS, &[], definition.to_string().replace("\"SPEC\"", spec)).await);
-    cluster.found("the kind is served", || async { (cluster.get(NESTS).await.status == 200).then_some(()) }).await;
+    cluster.wait_for("the kind is served", || async { (cluster.get(NESTS).await.status == 200).then_some(()) }).await;
 }
 
-async fn patch(cluster: &Cluster, name: &str, form: &str, body: &str) -> Answer {
+async fn patch(cluster: &Cluster, name: &str, form: &str, body: &str) -> TestResponse {
     let force = if form == APPLY { "&force=true" } else { "" };
     cluster.send("PATCH", &format!("{NESTS}/{name}?fieldManager=m{force}"), &[("content-type", form)], body).await
 }
 
 #[track_caller]
-fn is(status: u16, answer: &Answer) {
-    assert_eq!(answer.status, status, "{:.400}", answer.text);
+fn is(status: u16, response: &TestResponse) {
+    assert_eq!(response.status, status, "{:.400}", response.text);
 }
 
 #[tokio::test]
-async fn a_deep_object_is_changed_read_and_there_after_a_restart() {
+async fn deep_object_survives_updates_and_a_restart() {
     let mut cluster = Cluster::start().await;
     define(&cluster, FREE).await;
     is(201, &cluster.send("POST", NESTS, &[], nest("x", &maps("1", DEEP))).await);
@@ -61,19 +61,19 @@ async fn a_deep_object_is_changed_read_and_there_after_a_restart() {
     let read = cluster.get(&format!("{NESTS}/x")).await;
     assert!(read.text.contains(&maps("\"innermost\"", DEEP)), "{:.400}", read.text);
     is(200, &cluster.send("PUT", &format!("{NESTS}/x"), &[], &read.text).await);
-    for (accept, shown) in [
+    for (accept, rendered) in [
         ("application/yaml", r#"{"a": "innermost"}"#),
         ("application/json;as=Table;g=meta.k8s.io;v=v1", "innermost"),
         ("application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", "f:a"),
     ] {
         let list = cluster.send("GET", &format!("{NESTS}?includeObject=Object"), &[("accept", accept)], "").await;
-        assert!(list.text.contains(shown), "{accept}: {:.400}", list.text);
+        assert!(list.text.contains(rendered), "{accept}: {:.400}", list.text);
     }
     is(200, &cluster.delete(&format!("{NESTS}/x")).await);
 }
 
 #[tokio::test]
-async fn what_is_too_deep_is_refused_by_every_verb() {
+async fn every_verb_rejects_excessive_depth() {
     let cluster = Cluster::start().await;
     define(&cluster, FREE).await;
     is(201, &cluster.send("POST", NESTS, &[], nest("x", "{}")).await);
@@ -82,29 +82,29 @@ async fn what_is_too_deep_is_refused_by_every_verb() {
     for depth in [997, 1001, 9_000, 100_000] {
         let spec = maps("1", depth);
         let yaml = format!("---\n{}", nest("y", &spec));
-        for refused in [
+        for rejected in [
             cluster.send("POST", NESTS, &[], nest("y", &spec)).await,
             cluster.send("POST", NESTS, &[("content-type", "application/yaml")], &yaml).await,
             patch(&cluster, "y", APPLY, &yaml).await,
             patch(&cluster, "x", APPLY, &nest("x", &spec)).await,
             patch(&cluster, "x", MERGE, &nest("x", &spec)).await,
         ] {
-            assert!([400, 422].contains(&refused.status), "{depth}: {:.400}", refused.text);
+            assert!([400, 422].contains(&rejected.status), "{depth}: {:.400}", rejected.text);
         }
     }
     assert_eq!(cluster.get(NESTS).await.json()["items"], before);
 }
 
 #[tokio::test]
-async fn a_deep_schema_with_a_deep_rule_judges_and_is_published() {
+async fn deep_schema_with_a_deep_rule_validates_and_is_published() {
     const LEVELS: usize = 480;
     let cluster = Cluster::start().await;
     let rule = json!({"rule": nested("(", "self > 1", ")", 240), "message": "too small"});
     let leaf = json!({"type": "integer", "x-kubernetes-validations": [rule]}).to_string();
     define(&cluster, &nested(r#"{"type":"object","properties":{"a":"#, &leaf, "}}", LEVELS)).await;
     is(201, &cluster.send("POST", NESTS, &[], nest("x", &maps("2", LEVELS))).await);
-    let refused = patch(&cluster, "x", APPLY, &nest("x", &maps("1", LEVELS))).await;
-    assert!(refused.message().ends_with("too small"), "{:.400}", refused.text);
+    let rejected = patch(&cluster, "x", APPLY, &nest("x", &maps("1", LEVELS))).await;
+    assert!(rejected.message().ends_with("too small"), "{:.400}", rejected.text);
     for (path, accept) in [
         ("/openapi/v3/apis/example.com/v1", "application/json"),
         ("/openapi/v2", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"),
@@ -115,25 +115,25 @@ async fn a_deep_schema_with_a_deep_rule_judges_and_is_published() {
 }
 
 #[tokio::test]
-async fn what_is_deep_and_wide_is_not_blown_up_by_indentation() {
+async fn pretty_printing_does_not_inflate_deep_wide_objects() {
     let cluster = Cluster::start().await;
     define(&cluster, FREE).await;
     let wide = json!({"lines": "a\n".repeat(5000), "list": vec![1; 5000]}).to_string();
-    let made = cluster.send("POST", NESTS, &[], nest("x", &maps(&wide, 200))).await;
+    let created = cluster.send("POST", NESTS, &[], nest("x", &maps(&wide, 200))).await;
     for form in ["application/json", "application/yaml"] {
         let read = cluster.send("GET", &format!("{NESTS}/x?pretty=true"), &[("accept", form)], "").await;
-        assert!(read.text.len() < 2 * made.text.len(), "{form}: {}", read.text.len());
+        assert!(read.text.len() < 2 * created.text.len(), "{form}: {}", read.text.len());
         let unchanged = cluster.send("PUT", &format!("{NESTS}/x"), &[("content-type", form)], &read.text).await;
-        assert!(unchanged.text == made.text, "{form}: {:.400}", unchanged.text);
+        assert!(unchanged.text == created.text, "{form}: {:.400}", unchanged.text);
     }
 }
 
 #[tokio::test]
-async fn long_keys_and_keys_that_stand_twice_take_little_memory() {
+async fn long_and_duplicate_keys_use_little_memory() {
     let cluster = Cluster::start().await;
     define(&cluster, FREE).await;
     is(201, &cluster.send("POST", NESTS, &[], nest("x", "{}")).await);
-    let idle = cluster.peak();
+    let idle = cluster.peak_memory();
     let fields: Vec<String> = (0..5000).map(|n| format!(r#""{n}":1,"{n}":1"#)).collect();
     let wide = format!(r#"{{"{}":{{{}}}}}"#, "k".repeat(100_000), fields.join(","));
     is(413, &cluster.send("POST", NESTS, &[], nest("y", &wide)).await);
@@ -145,8 +145,8 @@ async fn long_keys_and_keys_that_stand_twice_take_little_memory() {
     is(201, &cluster.send("POST", NESTS, &[], nest("y", &hidden)).await);
     let copies: Vec<String> =
         (0..10).map(|n| format!(r#"{{"op":"copy","from":"/spec","path":"/spec/{n}"}}"#)).collect();
-    let refused = r#"{"op":"add","path":"/metadata/labels","value":1}"#;
-    let doubling = format!(r#"[{{"op":"add","path":"/spec/a","value":{hidden}}},{},{refused}]"#, copies.join(","));
+    let rejected = r#"{"op":"add","path":"/metadata/labels","value":1}"#;
+    let doubling = format!(r#"[{{"op":"add","path":"/spec/a","value":{hidden}}},{},{rejected}]"#, copies.join(","));
     is(422, &patch(&cluster, "x", "application/json-patch+json", &doubling).await);
-    assert!(cluster.peak() < idle + 200, "{idle} MiB became {} MiB", cluster.peak());
+    assert!(cluster.peak_memory() < idle + 200, "{idle} MiB became {} MiB", cluster.peak_memory());
 }

@@ -5,29 +5,29 @@ use serde_json::json;
 use crate::harness::Cluster;
 
 #[tokio::test]
-async fn an_object_is_made_read_changed_and_deleted() {
+async fn creates_reads_updates_and_deletes_an_object() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let made = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    let object = made.json();
+    let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    let object = created.json();
     assert_eq!(object["kind"], "ConfigMap");
     assert_eq!(object["metadata"]["namespace"], "a");
     assert!(!object["metadata"]["uid"].as_str().unwrap().is_empty());
-    assert!(made.headers.contains_key("audit-id"));
-    assert!(made.headers.contains_key("traceparent"));
+    assert!(created.headers.contains_key("audit-id"));
+    assert!(created.headers.contains_key("traceparent"));
 
     let x = format!("{maps}/x");
     assert_eq!(cluster.get(&x).await.json(), object);
     assert_eq!(cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await.reason(), "AlreadyExists");
 
     // Unchanged: not written.
-    assert_eq!(cluster.put(&x, &object).await.version(), made.version());
+    assert_eq!(cluster.put(&x, &object).await.version(), created.version());
     let mut changed = object.clone();
     changed["data"]["k"] = json!("2");
     let updated = cluster.put(&x, &changed).await;
     assert_eq!(updated.status, 200);
-    assert_ne!(updated.version(), made.version());
+    assert_ne!(updated.version(), created.version());
     // Stale.
     let stale = cluster.put(&x, &object).await;
     assert_eq!((stale.status, stale.reason().as_str()), (409, "Conflict"));
@@ -47,8 +47,8 @@ async fn an_object_is_made_read_changed_and_deleted() {
 async fn names_are_generated_and_dry_runs_write_nothing() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let made = cluster.post(&maps, &json!({"metadata": {"generateName": "pre-"}})).await;
-    assert!(made.json()["metadata"]["name"].as_str().unwrap().starts_with("pre-"));
+    let created = cluster.post(&maps, &json!({"metadata": {"generateName": "pre-"}})).await;
+    assert!(created.json()["metadata"]["name"].as_str().unwrap().starts_with("pre-"));
     let dry = cluster.post(&format!("{maps}?dryRun=All"), &json!({"metadata": {"name": "dry"}})).await;
     assert_eq!(dry.status, 201);
     assert_eq!(cluster.get(&format!("{maps}/dry")).await.status, 404);
@@ -69,10 +69,10 @@ async fn patches_of_all_three_forms() {
         },
     });
     let all = "/apis/apps/v1/namespaces/a/deployments";
-    let made = cluster.post(all, &web).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(made.json()["metadata"]["generation"], 1);
-    assert_eq!(made.json()["spec"]["replicas"], 1);
+    let created = cluster.post(all, &web).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(created.json()["metadata"]["generation"], 1);
+    assert_eq!(created.json()["spec"]["replicas"], 1);
     let one = format!("{all}/web");
 
     let strategic = json!({"spec": {"template": {"spec": {"containers": [{"name": "c2", "image": "i:2"}]}}}});
@@ -99,12 +99,13 @@ async fn patches_of_all_three_forms() {
 }
 
 #[tokio::test]
-async fn secrets_are_sealed_in_the_store() {
+async fn secrets_are_encrypted_in_the_store() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let secrets = "/api/v1/namespaces/a/secrets";
-    let made = cluster.post(secrets, &json!({"metadata": {"name": "s"}, "stringData": {"password": "hunter2"}})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created =
+        cluster.post(secrets, &json!({"metadata": {"name": "s"}, "stringData": {"password": "hunter2"}})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     assert_eq!(cluster.get(&format!("{secrets}/s")).await.json()["data"]["password"], "aHVudGVyMg==");
     let request =
         trireme_proto::etcdserverpb::RangeRequest { key: "/registry/secrets/a/s".into(), ..Default::default() };
@@ -114,39 +115,40 @@ async fn secrets_are_sealed_in_the_store() {
 }
 
 #[tokio::test]
-async fn keys_and_values_are_upstreams() {
+async fn keys_and_values_match_upstream() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let made = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
+    let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
     let request =
         trireme_proto::etcdserverpb::RangeRequest { key: "/registry/configmaps/a/x".into(), ..Default::default() };
     let stored = cluster.store().await.range(request).await.unwrap().into_inner().kvs.remove(0);
-    assert_eq!(stored.mod_revision.to_string(), made.version());
+    assert_eq!(stored.mod_revision.to_string(), created.version());
     let value: serde_json::Value = serde_json::from_slice(&stored.value).unwrap();
     assert_eq!((value["kind"].as_str(), value["apiVersion"].as_str()), (Some("ConfigMap"), Some("v1")));
     assert!(value["metadata"].get("resourceVersion").is_none());
     assert_eq!(
         stored.cause.unwrap().cause.split('-').nth(1),
-        made.headers["traceparent"].to_str().unwrap().split('-').nth(1)
+        created.headers["traceparent"].to_str().unwrap().split('-').nth(1)
     );
 }
 
 /// As Kubernetes 1.37.2 responded for Pods: their creator plays no part in the quota's status.
 #[tokio::test]
-async fn what_a_quota_has_used_up_is_the_api_servers_own() {
+async fn api_server_manages_quota_usage_fields() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let quotas = "/api/v1/namespaces/a/resourcequotas";
-    let made = cluster.post(quotas, &json!({"metadata": {"name": "q"}, "spec": {"hard": {"configmaps": "2"}}})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created =
+        cluster.post(quotas, &json!({"metadata": {"name": "q"}, "spec": {"hard": {"configmaps": "2"}}})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let quota = format!("{quotas}/q");
     let counted = json!({"status": {"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}});
     let counted = cluster.merge(&format!("{quota}/status?fieldManager=counter"), &counted).await;
     assert_eq!(counted.status, 200, "{}", counted.text);
     // This returns once the quota is in the cache that admission reads.
     assert_eq!(cluster.get(&format!("{quota}?resourceVersion={}", counted.version())).await.status, 200);
-    let made = cluster.post(&format!("{maps}?fieldManager=me"), &json!({"metadata": {"name": "x"}})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(&format!("{maps}?fieldManager=me"), &json!({"metadata": {"name": "x"}})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
 
     let charged = cluster.get(&quota).await.json();
     assert_eq!(charged["status"]["used"]["configmaps"], "2");
@@ -163,30 +165,30 @@ async fn what_a_quota_has_used_up_is_the_api_servers_own() {
 
 /// As Kubernetes 1.37.2 responded: it distinguishes an empty list from nil only when rejecting.
 #[tokio::test]
-async fn an_empty_list_is_refused_where_none_may_be_set_and_kept_nowhere() {
+async fn empty_lists_are_validated_but_not_stored() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let templates = "/apis/resource.k8s.io/v1/namespaces/a/resourceclaimtemplates";
     let requests = json!([{"name": "r", "exactly": {"deviceClassName": "g-dc"}}]);
     let template = json!({"metadata": {"name": "web"}, "spec": {"spec": {"devices": {"requests": requests}}}});
-    let made = cluster.post(templates, &template).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(templates, &template).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let owners = json!({"spec": {"metadata": {"ownerReferences": []}}});
-    let refused = cluster.merge(&format!("{templates}/web"), &owners).await;
-    let why = "ResourceClaimTemplate.resource.k8s.io \"web\" is invalid: spec.metadata.ownerReferences: Forbidden: \
+    let rejected = cluster.merge(&format!("{templates}/web"), &owners).await;
+    let reason = "ResourceClaimTemplate.resource.k8s.io \"web\" is invalid: spec.metadata.ownerReferences: Forbidden: \
                cannot be set";
-    assert_eq!((refused.status, refused.message().as_str()), (422, why));
+    assert_eq!((rejected.status, rejected.message().as_str()), (422, reason));
 
     let backend = json!({"service": {"name": "s", "port": {"number": 80}}});
     let ingress = json!({"metadata": {"name": "web"}, "spec": {"rules": [], "defaultBackend": backend}});
-    let made = cluster.post("/apis/networking.k8s.io/v1/namespaces/a/ingresses", &ingress).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert!(!made.text.contains("rules"), "{}", made.text);
+    let created = cluster.post("/apis/networking.k8s.io/v1/namespaces/a/ingresses", &ingress).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert!(!created.text.contains("rules"), "{}", created.text);
 }
 
 /// As Kubernetes 1.37.2 responded: it stores the data's raw text, which a patch re-encodes.
 #[tokio::test]
-async fn the_data_of_a_revision_is_what_was_written() {
+async fn controller_revision_data_is_stored_verbatim() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let all = "/apis/apps/v1/namespaces/a/controllerrevisions";
@@ -194,16 +196,16 @@ async fn the_data_of_a_revision_is_what_was_written() {
         format!("{{\"metadata\": {{\"name\": \"{name}\"}}, \"revision\": 1, \"data\": {data}}}")
     };
     let label = json!({"metadata": {"labels": {"x": "y"}}});
-    let why = "ControllerRevision.apps \"web\" is invalid: data: Invalid value: {\"a\":1}: field is immutable";
+    let reason = "ControllerRevision.apps \"web\" is invalid: data: Invalid value: {\"a\":1}: field is immutable";
 
     let (web, spaced) = (format!("{all}/web"), revision("web", "{\"a\": 1}"));
     assert_eq!(cluster.send("POST", all, &[], &spaced).await.status, 201);
     let put = cluster.send("PUT", &web, &[], &spaced).await;
     assert_eq!((put.status, &put.json()["data"]), (200, &json!({"a": 1})), "{}", put.text);
     let rewritten = cluster.send("PUT", &web, &[], &revision("web", "{\"a\":1}")).await;
-    assert_eq!((rewritten.status, rewritten.message().as_str()), (422, why));
+    assert_eq!((rewritten.status, rewritten.message().as_str()), (422, reason));
     let patched = cluster.merge(&web, &label).await;
-    assert_eq!((patched.status, patched.message().as_str()), (422, why));
+    assert_eq!((patched.status, patched.message().as_str()), (422, reason));
 
     // JSON written by Go has no whitespace, so it can be patched.
     assert_eq!(cluster.send("POST", all, &[], &revision("go", "{\"b\":1,\"a\":\"< >\"}")).await.status, 201);
@@ -212,7 +214,7 @@ async fn the_data_of_a_revision_is_what_was_written() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_with_its_managers_is_kept_without_them() {
+async fn oversized_object_is_stored_without_managed_fields() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let data: serde_json::Value = (0..4000).map(|n| (format!("{n:0>220}"), "")).collect();
@@ -220,6 +222,6 @@ async fn what_is_too_large_with_its_managers_is_kept_without_them() {
     let form = [("content-type", "application/apply-patch+yaml")];
     let applied = cluster.send("PATCH", &format!("{maps}/x?fieldManager=m"), &form, map.to_string()).await;
     assert_eq!((applied.status, applied.message().as_str()), (500, "etcdserver: request is too large"));
-    let made = cluster.post(&maps, &map).await;
-    assert_eq!((made.status, made.json()["metadata"].get("managedFields")), (201, None));
+    let created = cluster.post(&maps, &map).await;
+    assert_eq!((created.status, created.json()["metadata"].get("managedFields")), (201, None));
 }

@@ -36,19 +36,19 @@ async fn swagger(cluster: &Cluster) -> Value {
 }
 
 async fn defined(cluster: &Cluster, name: &str, wanted: bool) -> Value {
-    let look = async || {
+    let poll = async || {
         let definition = swagger(cluster).await["definitions"][name].take();
         (definition.is_object() == wanted).then_some(definition)
     };
-    cluster.found("the definition", look).await
+    cluster.wait_for("the definition", poll).await
 }
 
 #[tokio::test]
 async fn documents_follow_definitions() {
     let cluster = Cluster::start().await;
     let before = swagger(&cluster).await;
-    let made = cluster.post(DEFINITIONS, &definition(&["v1", "v2"])).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(DEFINITIONS, &definition(&["v1", "v2"])).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let mut published = defined(&cluster, "com.example.v1.Foo", true).await;
     defined(&cluster, "com.example.v2.Foo", true).await;
     // Compare as upstream's test does: apart from the common properties, the schema is as it was written.
@@ -129,17 +129,17 @@ async fn kubectl_explains_and_validates_custom_resources() {
         ),
         ("foos.spec.bars", ["List of Bars and their specs", "bazs\t<[]string>", "Name of Bar"]),
     ] {
-        let told = cluster.kubectl(&["explain", what], "").ok().unwrap();
-        assert!(lines.iter().all(|line| told.contains(line)), "{what}: {told}");
+        let reported = cluster.kubectl(&["explain", what], "").ok().unwrap();
+        assert!(lines.iter().all(|line| reported.contains(line)), "{what}: {reported}");
     }
-    let told = cluster.kubectl(&["explain", "foos.spec.bars2"], "").stderr;
-    assert!(told.contains("field \"bars2\" does not exist"), "{told}");
+    let reported = cluster.kubectl(&["explain", "foos.spec.bars2"], "").stderr;
+    assert!(reported.contains("field \"bars2\" does not exist"), "{reported}");
     let foo = |spec: Value| json!({"apiVersion": "example.com/v1", "kind": "Foo", "metadata": {"name": "f", "namespace": "a"}, "spec": spec});
     for verb in ["create", "apply"] {
-        let refused = cluster.kubectl(&[verb, "-f", "-"], &foo(json!({"foo": true})).to_string()).stderr;
-        assert!(refused.contains("unknown field \"spec.foo\""), "{verb}: {refused}");
-        let refused = cluster.kubectl(&[verb, "-f", "-"], &foo(json!({"bars": [{"age": "10"}]})).to_string()).stderr;
-        assert!(refused.contains("spec.bars[0].name: Required value"), "{verb}: {refused}");
+        let rejected = cluster.kubectl(&[verb, "-f", "-"], &foo(json!({"foo": true})).to_string()).stderr;
+        assert!(rejected.contains("unknown field \"spec.foo\""), "{verb}: {rejected}");
+        let rejected = cluster.kubectl(&[verb, "-f", "-"], &foo(json!({"bars": [{"age": "10"}]})).to_string()).stderr;
+        assert!(rejected.contains("spec.bars[0].name: Required value"), "{verb}: {rejected}");
     }
     cluster.kubectl(&["apply", "-f", "-"], &foo(json!({"bars": [{"name": "b"}]})).to_string()).ok().unwrap();
 }

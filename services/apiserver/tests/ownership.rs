@@ -4,30 +4,30 @@
 use serde_json::{Value, json};
 use trireme_machinery::meta;
 
-use crate::harness::{Answer, Cluster};
+use crate::harness::{Cluster, TestResponse};
 
 const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.example.com";
 pub(crate) const V1: &str = "/apis/example.com/v1/widgets/w";
 pub(crate) const V2: &str = "/apis/example.com/v2/widgets/w";
 
 /// Applies a configuration. Further query parameters may follow the manager's name.
-pub(crate) async fn apply(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> Answer {
+pub(crate) async fn apply(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> TestResponse {
     let form = [("content-type", "application/apply-patch+yaml")];
     cluster.send("PATCH", &format!("{path}?fieldManager={manager}"), &form, config.to_string()).await
 }
 
 /// The object after an apply that succeeds.
 pub(crate) async fn applied(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> Value {
-    let answer = apply(cluster, path, manager, config).await;
-    assert!(answer.status < 300, "{}", answer.text);
-    answer.json()
+    let response = apply(cluster, path, manager, config).await;
+    assert!(response.status < 300, "{}", response.text);
+    response.json()
 }
 
 /// The manager and field of an apply's single conflict.
 pub(crate) async fn conflict(cluster: &Cluster, path: &str, manager: &str, config: &Value) -> String {
-    let answer = apply(cluster, path, manager, config).await;
-    assert_eq!(answer.status, 409, "{}", answer.text);
-    answer.message().replace("Apply failed with 1 conflict: conflict with ", "")
+    let response = apply(cluster, path, manager, config).await;
+    assert_eq!(response.status, 409, "{}", response.text);
+    response.message().replace("Apply failed with 1 conflict: conflict with ", "")
 }
 
 /// The names of an object's managers, sorted.
@@ -63,7 +63,7 @@ pub(crate) async fn define(cluster: &Cluster, versions: &[Value]) {
     });
     applied(cluster, DEFINITION, "test", &definition).await;
     let listed = || async { (cluster.get("/apis/example.com/v2/widgets").await.status == 200).then_some(()) };
-    cluster.found("widgets are served", listed).await;
+    cluster.wait_for("widgets are served", listed).await;
 }
 
 pub(crate) fn widget(version: &str, spec: Value) -> Value {
@@ -97,17 +97,17 @@ async fn a_manager_lasts_as_long_as_its_version_is_defined() {
     applied(&cluster, V1, "old", &widget("v1", json!({"a": 1}))).await;
     v1["served"] = json!(false);
     define(&cluster, &[v1, v2.clone()]).await;
-    cluster.found("v1 is not served", || async { (cluster.get(V1).await.status == 404).then_some(()) }).await;
+    cluster.wait_for("v1 is not served", || async { (cluster.get(V1).await.status == 404).then_some(()) }).await;
     let config = widget("v2", json!({"a": 2}));
     assert_eq!(conflict(&cluster, V2, "new", &config).await, r#""old": .spec.a"#);
 
     define(&cluster, &[v2]).await;
-    let taken = || async { Some(apply(&cluster, V2, "new", &config).await).filter(|answer| answer.status == 200) };
-    assert_eq!(managers(&cluster.found("v1 is gone", taken).await.json()), ["new"]);
+    let taken = || async { Some(apply(&cluster, V2, "new", &config).await).filter(|response| response.status == 200) };
+    assert_eq!(managers(&cluster.wait_for("v1 is gone", taken).await.json()), ["new"]);
 }
 
 #[tokio::test]
-async fn who_owned_a_part_of_what_becomes_atomic_owns_all_of_it() {
+async fn partial_owner_owns_all_of_a_field_that_becomes_atomic() {
     let cluster = Cluster::start().await;
     let mut v2 = version("v2", &["a", "b"]);
     define(&cluster, &[v2.clone()]).await;
@@ -115,8 +115,8 @@ async fn who_owned_a_part_of_what_becomes_atomic_owns_all_of_it() {
     v2["schema"]["openAPIV3Schema"]["properties"]["spec"]["x-kubernetes-map-type"] = json!("atomic");
     define(&cluster, &[v2]).await;
     let config = widget("v2", json!({"b": 1}));
-    let refused = || async { (apply(&cluster, V2, "second&dryRun=All", &config).await.status == 409).then_some(()) };
-    cluster.found("the spec is atomic", refused).await;
+    let rejected = || async { (apply(&cluster, V2, "second&dryRun=All", &config).await.status == 409).then_some(()) };
+    cluster.wait_for("the spec is atomic", rejected).await;
     assert_eq!(conflict(&cluster, V2, "second", &config).await, r#""first": .spec"#);
 }
 
@@ -149,8 +149,8 @@ async fn a_field_of_a_built_in_kind_is_owned_under_each_of_its_names() {
     };
     let spec = json!({"minReplicas": 2, "maxReplicas": 5, "targetCPUUtilizationPercentage": 50});
     applied(&cluster, &v1, "old", &scaler("v1", spec)).await;
-    let told = conflict(&cluster, &v2, "new", &scaler("v2", json!({"metrics": cpu(60)}))).await;
-    assert_eq!(told, r#""old": .spec.targetCPUUtilizationPercentage"#);
+    let reported = conflict(&cluster, &v2, "new", &scaler("v2", json!({"metrics": cpu(60)}))).await;
+    assert_eq!(reported, r#""old": .spec.targetCPUUtilizationPercentage"#);
 
     applied(&cluster, &v2, "new", &scaler("v2", json!({"minReplicas": 2, "maxReplicas": 5}))).await;
     let shared = applied(&cluster, &v2, "new", &scaler("v2", json!({"metrics": cpu(50)}))).await;
@@ -160,7 +160,7 @@ async fn a_field_of_a_built_in_kind_is_owned_under_each_of_its_names() {
 }
 
 #[tokio::test]
-async fn the_oldest_updaters_are_folded_version_by_version() {
+async fn oldest_updaters_are_merged_per_version() {
     let cluster = Cluster::start().await;
     define(&cluster, &[version("v1", &["a"]), version("v2", &["a"])]).await;
     applied(&cluster, V2, "applier", &widget("v2", json!({"a": 1}))).await;
@@ -194,8 +194,8 @@ async fn managers_are_cleared_by_an_empty_list_or_entry() {
         applied(&cluster, &path, "one", &config).await;
         let put = cluster.put(&path, &cleared).await;
         applied(&cluster, &path, "one", &config).await;
-        for answer in [put, cluster.merge(&path, &cleared).await] {
-            assert_eq!((answer.status, &answer.json()["metadata"]["managedFields"]), (200, &Value::Null));
+        for response in [put, cluster.merge(&path, &cleared).await] {
+            assert_eq!((response.status, &response.json()["metadata"]["managedFields"]), (200, &Value::Null));
         }
     }
 }
@@ -220,8 +220,8 @@ async fn kubectl_has_no_conflicts_with_its_own_client_side_apply() {
     first["metadata"]["annotations"] = json!({LAST: first.to_string()});
     cluster.post(&format!("{maps}?fieldManager=kubectl-client-side-apply"), &first).await;
     cluster.merge(&format!("{path}?fieldManager=other"), &json!({"data": {"b": "2"}})).await;
-    let told = conflict(&cluster, &path, "kubectl", &config_map(json!({"a": "3", "b": "3"}))).await;
-    assert_eq!(told, r#""other" using v1: .data.b"#);
+    let reported = conflict(&cluster, &path, "kubectl", &config_map(json!({"a": "3", "b": "3"}))).await;
+    assert_eq!(reported, r#""other" using v1: .data.b"#);
 
     let moved = applied(&cluster, &path, "kubectl", &config_map(json!({"a": "<"}))).await;
     let noted = r#"{"apiVersion":"v1","data":{"a":"\u003c"},"kind":"ConfigMap","metadata":{"name":"c"}}"#;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Cluster};
+use crate::harness::{Cluster, TestResponse};
 use crate::hook::Hook;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -18,21 +18,21 @@ async fn enforce(cluster: &Cluster, sort: &str, name: &str, spec: Value, bound: 
     }
     binding.as_object_mut().unwrap().extend(bound.as_object().unwrap().clone());
     for (resource, spec) in [("policies", policy), ("policybindings", binding)] {
-        let made = cluster
+        let created = cluster
             .post(&format!("{GROUP}/{sort}admission{resource}"), &json!({"metadata": {"name": name}, "spec": spec}))
             .await;
-        assert_eq!(made.status, 201, "{}", made.text);
+        assert_eq!(created.status, 201, "{}", created.text);
     }
 }
 
 /// Retries until the response has this status.
-async fn until(cluster: &Cluster, path: &str, object: &Value, status: u16) -> Answer {
+async fn until(cluster: &Cluster, path: &str, object: &Value, status: u16) -> TestResponse {
     let path = format!("{path}?dryRun=All");
-    let look = || async {
-        let answer = cluster.post(&path, object).await;
-        (answer.status == status).then_some(answer)
+    let poll = || async {
+        let response = cluster.post(&path, object).await;
+        (response.status == status).then_some(response)
     };
-    cluster.found("the policy is in force", look).await
+    cluster.wait_for("the policy is in force", poll).await
 }
 
 fn map(name: &str, data: Value) -> Value {
@@ -40,7 +40,7 @@ fn map(name: &str, data: Value) -> Value {
 }
 
 #[tokio::test]
-async fn what_a_policy_forbids_is_refused_however_it_is_written() {
+async fn policy_denies_every_kind_of_write() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let spec = json!({
@@ -58,26 +58,26 @@ async fn what_a_policy_forbids_is_refused_however_it_is_written() {
         }]}}),
     )
     .await;
-    let refused = until(&cluster, &maps, &map("x", json!({"n": "3"})), 422).await;
-    let why = "ValidatingAdmissionPolicy 'few' with binding 'few' denied request: 3 is too much";
-    assert_eq!(refused.message(), format!("configmaps \"x\" is forbidden: {why}"));
-    assert_eq!(refused.json()["details"]["causes"], json!([{"message": why}]));
+    let rejected = until(&cluster, &maps, &map("x", json!({"n": "3"})), 422).await;
+    let reason = "ValidatingAdmissionPolicy 'few' with binding 'few' denied request: 3 is too much";
+    assert_eq!(rejected.message(), format!("configmaps \"x\" is forbidden: {reason}"));
+    assert_eq!(rejected.json()["details"]["causes"], json!([{"message": reason}]));
     assert_eq!(cluster.post(&maps, &map("x", json!({"n": "1"}))).await.status, 201);
-    let refused = cluster.merge(&format!("{maps}/x"), &json!({"data": {"n": "4"}})).await;
-    assert!(refused.message().ends_with("4 is too much"), "{}", refused.text);
+    let rejected = cluster.merge(&format!("{maps}/x"), &json!({"data": {"n": "4"}})).await;
+    assert!(rejected.message().ends_with("4 is too much"), "{}", rejected.text);
     let apply = format!("{maps}/x?fieldManager=me&force=true");
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {"n": "5"}});
-    let refused =
+    let rejected =
         cluster.send("PATCH", &apply, &[("content-type", "application/apply-patch+yaml")], &config.to_string()).await;
-    assert!(refused.message().ends_with("5 is too much"), "{}", refused.text);
+    assert!(rejected.message().ends_with("5 is too much"), "{}", rejected.text);
     // Policies do not apply to policies, so a broken one can always be deleted.
     assert_eq!(cluster.delete(&format!("{GROUP}/validatingadmissionpolicies/few")).await.status, 200);
-    let made = until(&cluster, &maps, &map("y", json!({"n": "9"})), 201).await;
-    assert_eq!(made.json()["data"]["n"], "9");
+    let created = until(&cluster, &maps, &map("y", json!({"n": "9"})), 201).await;
+    assert_eq!(created.json()["data"]["n"], "9");
 }
 
 #[tokio::test]
-async fn a_custom_resource_says_what_is_set_and_a_later_policy_sees_it() {
+async fn mutating_policy_uses_custom_params_and_a_later_policy_sees_it() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let definition = json!({"metadata": {"name": "settings.example.com"}, "spec": {
@@ -86,13 +86,13 @@ async fn a_custom_resource_says_what_is_set_and_a_later_policy_sees_it() {
             "type": "object", "properties": {"team": {"type": "string"}},
         }}}],
     }});
-    let made = cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let setting =
         json!({"apiVersion": "example.com/v1", "kind": "Setting", "metadata": {"name": "own"}, "team": "red"});
     let create =
         || async { (cluster.post("/apis/example.com/v1/settings", &setting).await.status == 201).then_some(()) };
-    cluster.found("the kind is served", create).await;
+    cluster.wait_for("the kind is served", create).await;
 
     let label = "Object{metadata: Object.metadata{labels: {'team': params.team}}}";
     let spec = json!({
@@ -105,17 +105,21 @@ async fn a_custom_resource_says_what_is_set_and_a_later_policy_sees_it() {
     enforce(&cluster, "mutating", "label", spec, bound).await;
     let spec = json!({"validations": [{"expression": "object.metadata.labels.team != 'red'", "reason": "Forbidden"}]});
     enforce(&cluster, "validating", "no-red", spec, json!({})).await;
-    let refused = until(&cluster, &maps, &map("x", json!({})), 403).await;
-    assert!(refused.message().ends_with("failed expression: object.metadata.labels.team != 'red'"), "{}", refused.text);
+    let rejected = until(&cluster, &maps, &map("x", json!({})), 403).await;
+    assert!(
+        rejected.message().ends_with("failed expression: object.metadata.labels.team != 'red'"),
+        "{}",
+        rejected.text
+    );
     let blue = cluster.merge("/apis/example.com/v1/settings/own", &json!({"team": "blue"})).await;
     assert_eq!(blue.status, 422, "a setting has no label: {}", blue.text);
     assert_eq!(cluster.delete(&format!("{GROUP}/validatingadmissionpolicybindings/no-red")).await.status, 200);
-    let made = until(&cluster, &maps, &map("x", json!({})), 201).await;
-    assert_eq!(made.json()["metadata"]["labels"], json!({"team": "red"}));
+    let created = until(&cluster, &maps, &map("x", json!({})), 201).await;
+    assert_eq!(created.json()["metadata"]["labels"], json!({"team": "red"}));
 }
 
 #[tokio::test]
-async fn conditions_spare_a_webhook_the_question() {
+async fn match_conditions_skip_the_webhook() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let hook = Hook::start(|_, _| Some(json!({"allowed": false}))).await;
@@ -129,16 +133,16 @@ async fn conditions_spare_a_webhook_the_question() {
             {"name": "data", "expression": "object.data.n == '1'"},
         ],
     });
-    let made = cluster
+    let created = cluster
         .post(
             &format!("{GROUP}/validatingwebhookconfigurations"),
             &json!({"metadata": {"name": "all"}, "webhooks": [webhook]}),
         )
         .await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    let refused = until(&cluster, &maps, &map("x", json!({"n": "1"})), 400).await;
-    assert_eq!(refused.message(), "admission webhook \"all.example.com\" denied the request without explanation");
-    let asked = hook.asked("/").len();
+    assert_eq!(created.status, 201, "{}", created.text);
+    let rejected = until(&cluster, &maps, &map("x", json!({"n": "1"})), 400).await;
+    assert_eq!(rejected.message(), "admission webhook \"all.example.com\" denied the request without explanation");
+    let requested = hook.requests("/").len();
     assert_eq!(cluster.post(&maps, &map("y", json!({"n": "2"}))).await.status, 201);
     let mut spared = map("z", json!({}));
     spared["metadata"]["labels"] = json!({"ask": "no"});
@@ -147,8 +151,8 @@ async fn conditions_spare_a_webhook_the_question() {
         201,
         "one that does not hold decides, whatever others fail of"
     );
-    let refused = cluster.post(&maps, &map("w", json!({"m": "1"}))).await;
-    let why = "configmaps \"w\" is forbidden: expression 'object.data.n == '1'' resulted in error: no such key: n";
-    assert_eq!((refused.status, refused.message()), (403, why.to_owned()));
-    assert_eq!(hook.asked("/").len(), asked, "nobody asked it again");
+    let rejected = cluster.post(&maps, &map("w", json!({"m": "1"}))).await;
+    let reason = "configmaps \"w\" is forbidden: expression 'object.data.n == '1'' resulted in error: no such key: n";
+    assert_eq!((rejected.status, rejected.message()), (403, reason.to_owned()));
+    assert_eq!(hook.requests("/").len(), requested, "the webhook was not called again");
 }

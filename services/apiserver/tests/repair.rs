@@ -18,12 +18,12 @@ async fn is_there(cluster: &Cluster, key: &str) -> bool {
 }
 
 #[tokio::test]
-async fn records_of_ports_and_addresses_are_mended() {
+async fn repairs_port_and_address_allocations() {
     let mut cluster = Cluster::start().await;
     let service = json!({"metadata": {"name": "s"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}});
-    let made = cluster.post("/api/v1/namespaces/default/services", &service).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    let spec = &made.json()["spec"];
+    let created = cluster.post("/api/v1/namespaces/default/services", &service).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    let spec = &created.json()["spec"];
     let port = format!("/registry/ranges/nodeports/{}", spec["ports"][0]["nodePort"]);
     let address = format!("/registry/ipaddresses/{}", spec["clusterIP"].as_str().unwrap());
     cluster.kill_api();
@@ -35,19 +35,19 @@ async fn records_of_ports_and_addresses_are_mended() {
         store.delete_range(request).await.unwrap();
     }
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-    for (key, made) in [(LEAKED, "2020-01-01T00:00:00Z"), (YOUNG, &now)] {
+    for (key, created) in [(LEAKED, "2020-01-01T00:00:00Z"), (YOUNG, &now)] {
         let name = key.rsplit('/').next().unwrap();
         let record = json!({"apiVersion": "v1", "kind": "RangeAllocation", "data": {"holder": "default/gone"},
-            "metadata": {"name": name, "uid": name, "creationTimestamp": made}});
+            "metadata": {"name": name, "uid": name, "creationTimestamp": created}});
         let request = PutRequest { key: key.into(), value: record.to_string().into(), ..PutRequest::default() };
         store.put(request).await.unwrap();
     }
 
     cluster.start_api(&[]);
     cluster.ready().await;
-    let begun = Instant::now();
+    let started = Instant::now();
     while !is_there(&cluster, &port).await || !is_there(&cluster, &address).await || is_there(&cluster, LEAKED).await {
-        assert!(begun.elapsed() < TIMEOUT, "nothing is mended: {}", cluster.log());
+        assert!(started.elapsed() < TIMEOUT, "nothing was repaired: {}", cluster.log());
     }
     assert!(is_there(&cluster, YOUNG).await);
     // The restored record belongs to the Service and is deleted with it.

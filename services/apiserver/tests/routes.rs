@@ -76,13 +76,13 @@ impl Route {
             "update" => ("PUT", "?dryRun=All", object),
             "patch" => ("PATCH", "?dryRun=All", "{}"),
             "delete" | "deletecollection" => ("DELETE", "?dryRun=All", ""),
-            other => panic!("nobody knows how to {other}"),
+            other => panic!("unknown verb {other}"),
         };
         (method, path + query, body)
     }
 
     /// The error message for an unauthorized user.
-    fn refusal(&self) -> String {
+    fn rejection(&self) -> String {
         let Self { group, verb, .. } = self;
         let kind = if group.is_empty() { self.resource.clone() } else { format!("{}.{group}", self.resource) };
         let object = if self.name().is_empty() { kind } else { format!("{kind} \"{}\"", self.name()) };
@@ -90,12 +90,12 @@ impl Route {
             "" => self.resource.clone(),
             sub => format!("{}/{sub}", self.resource),
         };
-        let place = match self.namespace() {
+        let location = match self.namespace() {
             "" => "at the cluster scope".to_owned(),
             namespace => format!("in the namespace \"{namespace}\""),
         };
         format!(
-            "{object} is forbidden: User \"system:anonymous\" cannot {verb} resource \"{resource}\" in API group \"{group}\" {place}"
+            "{object} is forbidden: User \"system:anonymous\" cannot {verb} resource \"{resource}\" in API group \"{group}\" {location}"
         )
     }
 
@@ -145,28 +145,28 @@ async fn every_route_is_authorized_and_audited() {
     }
 
     let cluster = &cluster;
-    let ask = async |(index, route): (usize, &Route)| {
+    let request = async |(index, route): (usize, &Route)| {
         let (method, path, body) = route.request();
         let form = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
-        let (admin, nobody) = (format!("admin-{index}"), format!("nobody-{index}"));
-        let headers = [("content-type", form), ("audit-id", &*nobody), ("authorization", "")];
-        let refused = cluster.send(method, &path, &headers, body).await;
+        let (admin, anonymous) = (format!("admin-{index}"), format!("nobody-{index}"));
+        let headers = [("content-type", form), ("audit-id", &*anonymous), ("authorization", "")];
+        let rejected = cluster.send(method, &path, &headers, body).await;
         // A watch stays open, so its response is not read to the end.
         let allowed =
             cluster.open(method, &path, &[("content-type", form), ("audit-id", &*admin)], body).await.unwrap();
-        let found = (refused.status, refused.message());
+        let found = (rejected.status, rejected.message());
         let mut wrong = Vec::new();
-        if found != (403, route.refusal()) {
-            wrong.push(format!("{method} {path}: {found:?} is not {:?}", route.refusal()));
+        if found != (403, route.rejection()) {
+            wrong.push(format!("{method} {path}: {found:?} is not {:?}", route.rejection()));
         }
         if matches!(allowed.status().as_u16(), 401 | 403) {
             wrong.push(format!("{method} {path}: the administrator gets {}", allowed.status()));
         }
         wrong
     };
-    let asked: Vec<Vec<String>> =
-        futures::stream::iter(routes.iter().enumerate()).map(ask).buffer_unordered(AT_ONCE).collect().await;
-    let wrong = asked.concat();
+    let requested: Vec<Vec<String>> =
+        futures::stream::iter(routes.iter().enumerate()).map(request).buffer_unordered(AT_ONCE).collect().await;
+    let wrong = requested.concat();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
     let events = async || {
@@ -177,7 +177,7 @@ async fn every_route_is_authorized_and_audited() {
         let all = (0..routes.len()).flat_map(|index| [format!("admin-{index}"), format!("nobody-{index}")]);
         all.clone().all(|id| events.contains_key(&id)).then_some(events)
     };
-    let events = cluster.found("an audit event for each request", events).await;
+    let events = cluster.wait_for("an audit event for each request", events).await;
     let mut wrong = Vec::new();
     for (index, route) in routes.iter().enumerate() {
         for (id, user, decision) in [("admin", &*admin, "allow"), ("nobody", "system:anonymous", "forbid")] {

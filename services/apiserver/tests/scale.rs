@@ -35,21 +35,21 @@ async fn an_object_and_its_scale_have_the_same_managers() {
     assert_eq!(*entry(&cluster.get(DEPLOYMENT).await.json(), "scaler"), expected);
 
     cluster.put(&format!("{SCALE}?fieldManager=putter"), &scale(5)).await;
-    let told = conflict(&cluster, DEPLOYMENT, "maker", &deployment()).await;
-    assert_eq!(told, r#""putter" with subresource "scale" using apps/v1: .spec.replicas"#);
+    let reported = conflict(&cluster, DEPLOYMENT, "maker", &deployment()).await;
+    assert_eq!(reported, r#""putter" with subresource "scale" using apps/v1: .spec.replicas"#);
     applied(&cluster, SCALE, "sharer", &scale(5)).await;
     assert_eq!(managers(&cluster.get(DEPLOYMENT).await.json()), ["maker", "putter", "sharer"]);
 }
 
 #[tokio::test]
-async fn only_who_names_a_version_has_a_conflict_with_other_scalers() {
+async fn scale_conflicts_only_with_a_resource_version() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     applied(&cluster, DEPLOYMENT, "maker", &deployment()).await;
     let first = cluster.get(SCALE).await.json();
     let scales: Vec<Value> = (10..40).map(scale).collect();
-    for answer in futures::future::join_all(scales.iter().map(|scale| cluster.merge(SCALE, scale))).await {
-        assert_eq!(answer.status, 200, "{}", answer.text);
+    for response in futures::future::join_all(scales.iter().map(|scale| cluster.merge(SCALE, scale))).await {
+        assert_eq!(response.status, 200, "{}", response.text);
     }
     assert_eq!(cluster.put(SCALE, &first).await.status, 409);
 }
@@ -72,8 +72,13 @@ async fn a_custom_resource_is_scaled_by_its_own_paths_and_rules() {
     assert_eq!(cluster.send("PATCH", &path, &strategic, "{}").await.status, 415);
     let dry = format!("{path}?dryRun=All");
     for invalid in [-1, 101] {
-        let refused = cluster.put(&dry, &scale(invalid)).await;
-        assert_eq!((refused.status, &refused.json()["details"]["kind"]), (422, &json!("Widget")), "{}", refused.text);
+        let rejected = cluster.put(&dry, &scale(invalid)).await;
+        assert_eq!(
+            (rejected.status, &rejected.json()["details"]["kind"]),
+            (422, &json!("Widget")),
+            "{}",
+            rejected.text
+        );
     }
     assert_eq!(cluster.put(&dry, &scale(2)).await.json()["spec"]["replicas"], 2);
     assert_eq!(conflict(&cluster, &path, "scaler", &scale(2)).await, r#""maker": .spec.replicas"#);

@@ -16,7 +16,7 @@ fn request(verb: &str, resource: &str, namespace: &str, name: &str) -> Request {
 }
 
 #[tokio::test]
-async fn a_right_to_one_name_reaches_no_other() {
+async fn permission_for_one_name_covers_no_other() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     grant(&cluster, "", json!({"apiGroups": ["*"], "resources": ["*"], "verbs": ["*"], "resourceNames": ["x"]})).await;
@@ -34,8 +34,8 @@ async fn a_right_to_one_name_reaches_no_other() {
         assert_eq!(cluster.open(method, path, &ALICE, "").await.unwrap().status(), code, "{path}");
     }
 
-    let mut door = cluster.door("user-alice").await;
-    let mut chunks = door.list(request("list", "configmaps", "", "x")).await.unwrap().into_inner();
+    let mut grpc = cluster.grpc_client("user-alice").await;
+    let mut chunks = grpc.list(request("list", "configmaps", "", "x")).await.unwrap().into_inner();
     assert_eq!(chunks.next().await.unwrap().unwrap().items.len(), 1);
     let options = json!({"fieldSelector": "metadata.name=x"}).to_string().into();
     for (wrong, code) in [
@@ -43,12 +43,12 @@ async fn a_right_to_one_name_reaches_no_other() {
         (request("deletecollection", "configmaps", "a", "x"), Code::Unimplemented),
         (request("get", "configmaps", "", "a/x"), Code::InvalidArgument),
     ] {
-        assert_eq!(door.r#do(wrong).await.unwrap_err().code(), code);
+        assert_eq!(grpc.r#do(wrong).await.unwrap_err().code(), code);
     }
 }
 
 #[tokio::test]
-async fn a_right_in_a_namespace_reaches_nothing_outside() {
+async fn namespaced_permission_covers_nothing_outside() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     cluster.namespace("b").await;
@@ -68,10 +68,11 @@ async fn a_right_in_a_namespace_reaches_nothing_outside() {
         ("DELETE", "/api/v1/namespaces/a/namespaces/b"),
         ("GET", "/api/v1/namespaces/a/nodes/n/proxy/pods"),
     ] {
-        let refused = cluster.send(method, path, &ALICE, "").await;
-        assert_eq!((refused.status, &refused.text), (404, &nowhere.text), "{path}");
+        let rejected = cluster.send(method, path, &ALICE, "").await;
+        assert_eq!((rejected.status, &rejected.text), (404, &nowhere.text), "{path}");
     }
     assert_eq!(cluster.send("GET", "/apis/example.com/v1/namespaces/a/namespaces", &ALICE, "").await.status, 404);
-    let refused = cluster.door("user-alice").await.r#do(request("list", "namespaces", "a", "")).await.unwrap_err();
-    assert_eq!(refused.code(), Code::NotFound);
+    let rejected =
+        cluster.grpc_client("user-alice").await.r#do(request("list", "namespaces", "a", "")).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::NotFound);
 }

@@ -35,13 +35,13 @@ fn field<'a>(list: &'a Value, name: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test]
-async fn a_list_shows_the_shards_it_was_asked_for() {
+async fn list_returns_the_requested_shards() {
     let cluster = Cluster::start().await;
     let halves = teams(&cluster).await;
     for half in halves {
         assert!(within(half).len() > 1, "the names fall on one side");
-        let asked = query(&half.to_string());
-        let all = format!("/api/v1/configmaps?labelSelector=of%3Dteam&{asked}");
+        let requested = query(&half.to_string());
+        let all = format!("/api/v1/configmaps?labelSelector=of%3Dteam&{requested}");
         let list = cluster.get(&all).await.json();
         assert_eq!(field(&list, "namespace"), within(half));
         assert_eq!(list["metadata"]["shardInfo"], json!({"selector": half.to_string()}));
@@ -53,7 +53,7 @@ async fn a_list_shows_the_shards_it_was_asked_for() {
         assert_eq!(field(&rest, "namespace"), within(half)[1..]);
         assert_eq!(rest["metadata"]["shardInfo"], list["metadata"]["shardInfo"]);
         // A Namespace is in the same shard as its objects.
-        let namespaces = cluster.get(&format!("/api/v1/namespaces?{asked}")).await.json();
+        let namespaces = cluster.get(&format!("/api/v1/namespaces?{requested}")).await.json();
         let named: Vec<&str> = field(&namespaces, "name").into_iter().filter(|name| TEAMS.contains(name)).collect();
         assert_eq!(named, within(half));
     }
@@ -62,7 +62,7 @@ async fn a_list_shows_the_shards_it_was_asked_for() {
 }
 
 #[tokio::test]
-async fn kubernetes_own_selectors_are_taken() {
+async fn accepts_upstream_shard_selectors() {
     let cluster = Cluster::start().await;
     teams(&cluster).await;
     let bounds = ["0x0000000000000000", "0x8000000000000000", "0x10000000000000000"];
@@ -76,19 +76,19 @@ async fn kubernetes_own_selectors_are_taken() {
     }
     seen.sort();
     assert_eq!(seen, TEAMS);
-    let refused =
+    let rejected =
         cluster.get(&format!("/api/v1/configmaps?{}", query("shardRange(object.metadata.name, 'a', 'b')"))).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (400, "BadRequest"));
-    assert!(refused.message().starts_with("invalid shard selector: unsupported field path"), "{}", refused.text);
+    assert_eq!((rejected.status, rejected.reason().as_str()), (400, "BadRequest"));
+    assert!(rejected.message().starts_with("invalid shard selector: unsupported field path"), "{}", rejected.text);
 }
 
 #[tokio::test]
-async fn a_watch_tells_of_its_shards() {
+async fn watch_sends_only_its_shards() {
     let cluster = Cluster::start().await;
     let [own, other] = teams(&cluster).await;
     let at = cluster.get("/api/v1/configmaps").await.version();
-    let asked = query(&own.to_string());
-    let mut watch = cluster.watch(&format!("/api/v1/configmaps?watch=1&resourceVersion={at}&{asked}")).await;
+    let requested = query(&own.to_string());
+    let mut watch = cluster.watch(&format!("/api/v1/configmaps?watch=1&resourceVersion={at}&{requested}")).await;
     for team in within(other).into_iter().chain(within(own)) {
         let maps = format!("/api/v1/namespaces/{team}/configmaps");
         cluster.merge(&format!("{maps}/x"), &json!({"data": {"k": "1"}})).await;
@@ -104,27 +104,27 @@ async fn a_watch_tells_of_its_shards() {
 }
 
 #[tokio::test]
-async fn the_grpc_door_selects_alike() {
+async fn grpc_selects_the_same_shards() {
     let cluster = Cluster::start().await;
     let [own, other] = teams(&cluster).await;
-    let mut door = cluster.door("user-root").await;
-    let ask = |selector: &str| Request {
+    let mut grpc = cluster.grpc_client("user-root").await;
+    let request = |selector: &str| Request {
         version: "v1".to_owned(),
         resource: "configmaps".to_owned(),
         options: json!({"labelSelector": "of=team", "shardSelector": selector}).to_string().into(),
         ..Request::default()
     };
-    let chunk = door.list(ask(&own.to_string())).await.unwrap().into_inner().next().await.unwrap().unwrap();
+    let chunk = grpc.list(request(&own.to_string())).await.unwrap().into_inner().next().await.unwrap().unwrap();
     assert_eq!((chunk.items.len(), chunk.shard_selector), (within(own).len(), own.to_string()));
     let nothing = Selector::from(Vec::new()).to_string();
-    let chunk = door.list(ask(&nothing)).await.unwrap().into_inner().next().await.unwrap().unwrap();
+    let chunk = grpc.list(request(&nothing)).await.unwrap().into_inner().next().await.unwrap().unwrap();
     assert_eq!((chunk.items.len(), chunk.shard_selector), (0, nothing));
-    assert_eq!(door.list(ask("everything")).await.err().unwrap().code(), Code::InvalidArgument);
+    assert_eq!(grpc.list(request("everything")).await.err().unwrap().code(), Code::InvalidArgument);
 
-    let (mut asks, outgoing) = futures::channel::mpsc::channel(1);
-    let mut events = door.watch(outgoing).await.unwrap().into_inner();
-    let open = Open { id: 1, selection: Some(ask(&other.to_string())) };
-    asks.send(WatchRequest { request: Some(Ask::Open(open)) }).await.unwrap();
+    let (mut requests, outgoing) = futures::channel::mpsc::channel(1);
+    let mut events = grpc.watch(outgoing).await.unwrap().into_inner();
+    let open = Open { id: 1, selection: Some(request(&other.to_string())) };
+    requests.send(WatchRequest { request: Some(Ask::Open(open)) }).await.unwrap();
     for team in within(other) {
         let event = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap();
         let object: Value = serde_json::from_slice(&event.object).unwrap();

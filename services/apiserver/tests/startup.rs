@@ -6,11 +6,12 @@ use trireme_proto::resources::v1::Request;
 use crate::harness::Cluster;
 
 #[tokio::test]
-async fn who_comes_before_the_roles_are_there_waits() {
+async fn early_requests_wait_for_the_default_roles() {
     let mut cluster = Cluster::new();
     cluster.start_store();
     cluster.start_api(&[]);
-    let mut door = cluster.found("a door", async || cluster.try_door("scheduler").await.ok()).await;
+    let mut grpc =
+        cluster.wait_for("the gRPC listener", async || cluster.try_grpc_client("scheduler").await.ok()).await;
     let pods = Request {
         verb: "list".to_owned(),
         version: "v1".to_owned(),
@@ -18,9 +19,9 @@ async fn who_comes_before_the_roles_are_there_waits() {
         ..Request::default()
     };
     // This server has just created the scheduler's role itself.
-    door.list(pods).await.unwrap();
+    grpc.list(pods).await.unwrap();
     // Unauthorized users are still rejected.
-    let mut other = cluster.door("user-alice").await;
+    let mut other = cluster.grpc_client("user-alice").await;
     let secrets = Request {
         verb: "list".to_owned(),
         version: "v1".to_owned(),
@@ -32,23 +33,23 @@ async fn who_comes_before_the_roles_are_there_waits() {
     cluster.ready().await;
     cluster.kill_api();
     cluster.start_api(&[]);
-    let ask = async || cluster.try_send("GET", "/api/v1/namespaces/default", &[], "").await.ok();
-    let answer = cluster.found("an answer", ask).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
+    let request = async || cluster.try_send("GET", "/api/v1/namespaces/default", &[], "").await.ok();
+    let response = cluster.wait_for("a response", request).await;
+    assert_eq!(response.status, 200, "{}", response.text);
 }
 
 #[tokio::test]
-async fn an_address_that_no_endpoint_can_have_needs_to_be_wanted() {
+async fn invalid_endpoint_address_needs_an_explicit_flag() {
     let mut cluster = Cluster::new();
     cluster.start_store();
     cluster.start_api(&["--advertise-address=127.0.0.1"]);
-    let (in_order, log) = cluster.ended();
+    let (in_order, log) = cluster.wait_for_exit();
     assert!(!in_order && log.contains("may not be in the loopback range"), "{log}");
 
     cluster.start_api(&["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"]);
     cluster.ready().await;
     let service = "/api/v1/namespaces/default/services/kubernetes";
-    cluster.found("the Service", async || (cluster.get(service).await.status == 200).then_some(())).await;
+    cluster.wait_for("the Service", async || (cluster.get(service).await.status == 200).then_some(())).await;
     assert_eq!(cluster.get("/api/v1/namespaces/default/endpoints/kubernetes").await.status, 404);
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
     assert_eq!(cluster.get(slices).await.json()["items"], json!([]));
@@ -57,8 +58,9 @@ async fn an_address_that_no_endpoint_can_have_needs_to_be_wanted() {
     cluster.kill_api();
     cluster.start_api(&[]);
     cluster.ready().await;
-    let get = async || Some(cluster.get(&format!("{slices}/kubernetes")).await).filter(|answer| answer.status == 200);
-    let slice = cluster.found("the EndpointSlice", get).await.json();
+    let get =
+        async || Some(cluster.get(&format!("{slices}/kubernetes")).await).filter(|response| response.status == 200);
+    let slice = cluster.wait_for("the EndpointSlice", get).await.json();
     assert_eq!(slice["endpoints"][0]["addresses"], json!(["192.0.2.1"]));
     assert_eq!(slice["endpoints"].as_array().unwrap().len(), 1);
 }

@@ -30,19 +30,20 @@ impl Kubelet {
             "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
             "daemonEndpoints": {"kubeletEndpoint": {"Port": listener.local_addr().unwrap().port()}},
         }});
-        let told = cluster.merge("/api/v1/nodes/n1/status", &status).await;
-        assert_eq!(told.status, 200, "{}", told.text);
+        let reported = cluster.merge("/api/v1/nodes/n1/status", &status).await;
+        assert_eq!(reported.status, 200, "{}", reported.text);
         cluster.namespace("a").await;
         cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
         let spec = json!({"containers": [{"name": "c", "image": "i"}], "nodeName": "n1"});
-        let made = cluster.post("/api/v1/namespaces/a/pods", &json!({"metadata": {"name": "p"}, "spec": spec})).await;
-        assert_eq!(made.status, 201, "{}", made.text);
+        let created =
+            cluster.post("/api/v1/namespaces/a/pods", &json!({"metadata": {"name": "p"}, "spec": spec})).await;
+        assert_eq!(created.status, 201, "{}", created.text);
         Self { listener, tls }
     }
 
     /// The next request's headers, and its connection.
-    async fn asked(&self) -> (String, TlsStream<TcpStream>) {
-        let (tcp, _) = timeout(TIMEOUT, self.listener.accept()).await.expect("the kubelet is not asked").unwrap();
+    async fn requests(&self) -> (String, TlsStream<TcpStream>) {
+        let (tcp, _) = timeout(TIMEOUT, self.listener.accept()).await.expect("the kubelet got no request").unwrap();
         let mut stream = self.tls.accept(tcp).await.unwrap();
         (head(&mut stream).await, stream)
     }
@@ -73,7 +74,7 @@ async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
     let cluster = Cluster::start().await;
     let kubelet = Kubelet::of(&cluster).await;
     // The protocols that kubectl uses before and since 1.31. The tunnel is that of port-forward.
-    for (ask, protocol, asked) in [
+    for (send, protocol, requested) in [
         (
             "POST /api/v1/namespaces/a/pods/p/exec?command=ls&stdout=true",
             "Upgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v4.channel.k8s.io",
@@ -96,23 +97,26 @@ async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
         ),
     ] {
         let mut client = cluster.connect().await;
-        let length = if ask.starts_with("POST") { "Content-Length: 0\r\n" } else { "" };
+        let length = if send.starts_with("POST") { "Content-Length: 0\r\n" } else { "" };
         let authorization = cluster.authorization();
         let request = format!(
-            "{ask} HTTP/1.1\r\nHost: localhost\r\n{authorization}{length}Connection: Upgrade\r\n{protocol}\r\n\r\n"
+            "{send} HTTP/1.1\r\nHost: localhost\r\n{authorization}{length}Connection: Upgrade\r\n{protocol}\r\n\r\n"
         );
         client.write_all(request.as_bytes()).await.unwrap();
-        let (told, mut stream) = kubelet.asked().await;
+        let (reported, mut stream) = kubelet.requests().await;
         let protocol = protocol.to_lowercase();
-        assert!(told.starts_with(&format!("{asked}\r\n")), "{told}");
-        assert!(told.contains("\r\nconnection: upgrade\r\n") && !told.contains("authorization"), "{told}");
+        assert!(reported.starts_with(&format!("{requested}\r\n")), "{reported}");
+        assert!(reported.contains("\r\nconnection: upgrade\r\n") && !reported.contains("authorization"), "{reported}");
         let switched = format!("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n{protocol}\r\n\r\n");
         stream.write_all(switched.as_bytes()).await.unwrap();
-        let answer = head(&mut client).await;
-        assert!(answer.starts_with("http/1.1 101 ") && answer.contains("\r\nconnection: upgrade\r\n"), "{answer}");
+        let response = head(&mut client).await;
+        assert!(
+            response.starts_with("http/1.1 101 ") && response.contains("\r\nconnection: upgrade\r\n"),
+            "{response}"
+        );
         for line in protocol.lines() {
-            assert!(told.contains(&format!("\r\n{line}\r\n")), "{line}: {told}");
-            assert!(answer.contains(&format!("\r\n{line}\r\n")), "{line}: {answer}");
+            assert!(reported.contains(&format!("\r\n{line}\r\n")), "{line}: {reported}");
+            assert!(response.contains(&format!("\r\n{line}\r\n")), "{line}: {response}");
         }
         // A client's first frame, which opens a stream. It is binary data.
         passes!(client, stream, b"\x80\x03\x00\x01");
@@ -125,26 +129,26 @@ async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
 }
 
 #[tokio::test]
-async fn a_kubelets_refusal_is_the_answer() {
+async fn kubelet_error_is_returned_to_the_client() {
     let cluster = Cluster::start().await;
     let kubelet = Kubelet::of(&cluster).await;
     let upgrade =
         [("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), ("x-stream-protocol-version", "v9.channel.k8s.io")];
-    let refuse = async {
-        let (_, mut stream) = kubelet.asked().await;
-        let refusal = "HTTP/1.1 403 Forbidden\r\nX-Accepted-Stream-Protocol-Versions: v4.channel.k8s.io\r\n\
+    let reject = async {
+        let (_, mut stream) = kubelet.requests().await;
+        let rejection = "HTTP/1.1 403 Forbidden\r\nX-Accepted-Stream-Protocol-Versions: v4.channel.k8s.io\r\n\
                        Content-Type: text/plain\r\nContent-Length: 2\r\n\r\nno";
-        stream.write_all(refusal.as_bytes()).await.unwrap();
+        stream.write_all(rejection.as_bytes()).await.unwrap();
         stream
     };
     let exec = "/api/v1/namespaces/a/pods/p/exec?command=ls&stdout=true";
-    let (refused, _stream) = tokio::join!(cluster.send("POST", exec, &upgrade, ""), refuse);
-    assert_eq!((refused.status, refused.text.as_str()), (403, "no"));
-    assert_eq!(refused.headers["x-accepted-stream-protocol-versions"], "v4.channel.k8s.io");
+    let (rejected, _stream) = tokio::join!(cluster.send("POST", exec, &upgrade, ""), reject);
+    assert_eq!((rejected.status, rejected.text.as_str()), (403, "no"));
+    assert_eq!(rejected.headers["x-accepted-stream-protocol-versions"], "v4.channel.k8s.io");
 }
 
 #[tokio::test]
-async fn a_webhook_decides_what_is_run() {
+async fn webhook_admits_exec_commands() {
     let cluster = Cluster::start().await;
     let kubelet = Kubelet::of(&cluster).await;
     let hook = Hook::start(|_, _| {
@@ -160,23 +164,23 @@ async fn a_webhook_decides_what_is_run() {
         "admissionReviewVersions": ["v1"],
     });
     let path = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
-    let made = cluster.post(path, &json!({"metadata": {"name": "exec"}, "webhooks": [webhook]})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(path, &json!({"metadata": {"name": "exec"}, "webhooks": [webhook]})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let upgrade =
         [("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), ("x-stream-protocol-version", "v4.channel.k8s.io")];
-    let refuse = async {
-        let (told, mut stream) = kubelet.asked().await;
+    let reject = async {
+        let (reported, mut stream) = kubelet.requests().await;
         stream.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno").await.unwrap();
-        (told, stream)
+        (reported, stream)
     };
     let exec = "/api/v1/namespaces/a/pods/p/exec?command=ls&stdout=true";
-    let (refused, (told, _stream)) = tokio::join!(cluster.send("POST", exec, &upgrade, ""), refuse);
-    assert_eq!(refused.status, 403, "{}", refused.text);
-    assert!(told.starts_with("post /exec/a/p/c?output=1&error=1&command=id&command=-u http/1.1\r\n"), "{told}");
+    let (rejected, (reported, _stream)) = tokio::join!(cluster.send("POST", exec, &upgrade, ""), reject);
+    assert_eq!(rejected.status, 403, "{}", rejected.text);
+    assert!(reported.starts_with("post /exec/a/p/c?output=1&error=1&command=id&command=-u http/1.1\r\n"), "{reported}");
 }
 
 #[tokio::test]
-async fn a_token_among_the_protocols_ends_here() {
+async fn websocket_token_is_not_forwarded() {
     let cluster = Cluster::start().await;
     let kubelet = Kubelet::of(&cluster).await;
     let authorization = cluster.authorization();
@@ -188,9 +192,9 @@ async fn a_token_among_the_protocols_ends_here() {
          Sec-WebSocket-Protocol: base64url.bearer.authorization.k8s.io.{token}, v5.channel.k8s.io\r\n\r\n"
     );
     client.write_all(request.as_bytes()).await.unwrap();
-    let (told, _stream) = kubelet.asked().await;
-    assert!(told.contains("\r\nsec-websocket-protocol: v5.channel.k8s.io\r\n"), "{told}");
-    assert!(!told.contains("bearer"), "{told}");
+    let (reported, _stream) = kubelet.requests().await;
+    assert!(reported.contains("\r\nsec-websocket-protocol: v5.channel.k8s.io\r\n"), "{reported}");
+    assert!(!reported.contains("bearer"), "{reported}");
 }
 
 /// Requests a WebSocket with the example key from RFC 6455.
@@ -233,8 +237,11 @@ async fn a_websocket_carries_a_watch_event_by_event() {
         ("Accept: application/vnd.kubernetes.protobuf", BINARY, b"\x0a\x05ADDED"),
     ] {
         let mut client = websocket(&cluster, &format!("{maps}?watch=1&timeoutSeconds=1"), accept).await;
-        let answer = head(&mut client).await;
-        assert!(answer.starts_with("http/1.1 101 ") && answer.contains("s3pplmbitxaq9kygzzhzrbk+xoo="), "{answer}");
+        let response = head(&mut client).await;
+        assert!(
+            response.starts_with("http/1.1 101 ") && response.contains("s3pplmbitxaq9kygzzhzrbk+xoo="),
+            "{response}"
+        );
         for _ in ["x", "y"] {
             let (first, event) = frame(&mut client).await;
             assert!(first == kind && event.starts_with(begin), "{first} {}", event.escape_ascii());
@@ -250,10 +257,10 @@ async fn a_websocket_carries_a_log() {
     for (protocol, kind, line) in [("binary.k8s.io", BINARY, "hi\n"), ("base64.binary.k8s.io", TEXT, "aGkK")] {
         let offer = format!("Sec-WebSocket-Protocol: other, {protocol}");
         let mut client = websocket(&cluster, "/api/v1/namespaces/a/pods/p/log", &offer).await;
-        let (_, mut log) = kubelet.asked().await;
+        let (_, mut log) = kubelet.requests().await;
         log.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 3\r\n\r\nhi\n").await.unwrap();
-        let answer = head(&mut client).await;
-        assert!(answer.contains(&format!("\r\nsec-websocket-protocol: {protocol}\r\n")), "{answer}");
+        let response = head(&mut client).await;
+        assert!(response.contains(&format!("\r\nsec-websocket-protocol: {protocol}\r\n")), "{response}");
         assert_eq!(frame(&mut client).await, (kind, Vec::new()));
         assert_eq!(frame(&mut client).await, (kind, line.into()));
         assert_eq!(frame(&mut client).await.0, CLOSE);

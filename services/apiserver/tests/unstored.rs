@@ -6,29 +6,29 @@ use crate::harness::Cluster;
 use crate::hook::{Hook, patched};
 
 #[tokio::test]
-async fn plugins_are_asked_about_reviews() {
+async fn reviews_pass_through_admission() {
     let cluster = Cluster::start_with(&["--enable-admission-plugins=AlwaysDeny"]).await;
     let access = json!({"spec": {"user": "a", "resourceAttributes": {"verb": "get", "resource": "pods"}}});
     let token = json!({"spec": {"token": "t"}});
     for (group, resource, review) in
         [("authorization.k8s.io", "subjectaccessreviews", access), ("authentication.k8s.io", "tokenreviews", token)]
     {
-        let refused = cluster.post(&format!("/apis/{group}/v1/{resource}"), &review).await;
-        let why =
+        let rejected = cluster.post(&format!("/apis/{group}/v1/{resource}"), &review).await;
+        let reason =
             format!("{resource}.{group} \"Unknown\" is forbidden: admission control is denying all modifications");
-        assert_eq!((refused.status, refused.message()), (403, why));
+        assert_eq!((rejected.status, rejected.message()), (403, reason));
     }
 }
 
 /// In the order of upstream's handlers: mutation, body validation, then validating admission.
 #[tokio::test]
-async fn a_body_is_checked_and_judged_as_webhooks_left_it() {
+async fn body_is_validated_after_mutating_webhooks() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let account = cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-    let made = cluster.post("/api/v1/namespaces/a/pods", &pod).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post("/api/v1/namespaces/a/pods", &pod).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let hook = Hook::start(|path, _| match path.split('?').next() {
         Some("/change") => patched(&json!([{"op": "add", "path": "/target/name", "value": "n1"}])),
         _ => Some(json!({"allowed": true})),
@@ -42,8 +42,8 @@ async fn a_body_is_checked_and_judged_as_webhooks_left_it() {
             "admissionReviewVersions": ["v1"],
         });
         let path = format!("/apis/admissionregistration.k8s.io/v1/{sort}webhookconfigurations");
-        let made = cluster.post(&path, &json!({"metadata": {"name": "all"}, "webhooks": [webhook]})).await;
-        assert_eq!(made.status, 201, "{}", made.text);
+        let created = cluster.post(&path, &json!({"metadata": {"name": "all"}, "webhooks": [webhook]})).await;
+        assert_eq!(created.status, 201, "{}", created.text);
     }
     for (path, body) in [
         ("pods/p/binding", json!({"metadata": {"name": "p"}, "target": {"kind": "Node"}})),
@@ -53,8 +53,8 @@ async fn a_body_is_checked_and_judged_as_webhooks_left_it() {
         let done = cluster.post(&format!("/api/v1/namespaces/a/{path}"), &body).await;
         assert_eq!(done.status, 201, "{path}: {}", done.text);
     }
-    let judged: Vec<Value> = hook.asked("/judge").iter().map(|request| request["object"].clone()).collect();
-    let [binding, token, eviction] = &judged[..] else { panic!("{judged:?}") };
+    let result: Vec<Value> = hook.requests("/judge").iter().map(|request| request["object"].clone()).collect();
+    let [binding, token, eviction] = &result[..] else { panic!("{result:?}") };
     assert_eq!(binding["target"]["name"], "n1");
     assert_eq!(token["metadata"]["uid"], account.json()["metadata"]["uid"]);
     assert_eq!(eviction["metadata"]["name"], "p");
@@ -75,10 +75,10 @@ async fn component_statuses_follow_the_store_and_the_leases() {
     let lease = json!({"metadata": {"name": "trireme-worker-a", "labels": labels}, "spec": spec});
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
     cluster
-        .found("the Lease is created", async || (cluster.post(leases, &lease).await.status == 201).then_some(()))
+        .wait_for("the Lease is created", async || (cluster.post(leases, &lease).await.status == 201).then_some(()))
         .await;
     let scheduler = async || health(&cluster.get("/api/v1/componentstatuses/scheduler").await.json());
-    cluster.found("the scheduler is healthy", async || (scheduler().await == "True").then_some(())).await;
+    cluster.wait_for("the scheduler is healthy", async || (scheduler().await == "True").then_some(())).await;
 
     let selected = cluster.get("/api/v1/componentstatuses?fieldSelector=metadata.name%3Detcd-0").await.json();
     assert_eq!(selected["items"].as_array().unwrap().len(), 1);

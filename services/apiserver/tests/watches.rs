@@ -9,7 +9,7 @@ fn change(kind: &str, name: &str) -> (String, String) {
 }
 
 #[tokio::test]
-async fn a_watch_tells_what_enters_and_leaves_its_selection() {
+async fn watch_reports_objects_entering_and_leaving_its_selection() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let x = cluster.post(&maps, &json!({"metadata": {"name": "x", "labels": {"tier": "back"}}})).await;
@@ -53,7 +53,7 @@ async fn initial_events_end_with_a_bookmark() {
 }
 
 #[tokio::test]
-async fn a_version_that_is_gone_is_told_as_an_event() {
+async fn expired_revision_is_reported_as_an_event() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let x = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
@@ -88,7 +88,7 @@ async fn a_watch_resumes_after_the_server_died() {
 }
 
 #[tokio::test]
-async fn no_time_and_endless_time_are_long_times() {
+async fn zero_and_huge_timeouts_keep_the_watch_open() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let mut default = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds=0")).await;

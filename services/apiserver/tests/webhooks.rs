@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use crate::definitions::{CRONTABS, DEFINITION, DEFINITIONS, definition};
-use crate::harness::{Answer, Cluster};
+use crate::harness::{Cluster, TestResponse};
 use crate::hook::{Hook, patched};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
 /// Creates a configuration with one webhook, which matches ConfigMaps unless `more` overrides that.
-async fn configure(cluster: &Cluster, resource: &str, name: &str, client: Value, more: &Value) -> Answer {
+async fn configure(cluster: &Cluster, resource: &str, name: &str, client: Value, more: &Value) -> TestResponse {
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["configmaps"]});
     let mut webhook = json!({
         "name": format!("{name}.example.com"), "clientConfig": client, "rules": [rule],
@@ -18,10 +18,10 @@ async fn configure(cluster: &Cluster, resource: &str, name: &str, client: Value,
     for (key, value) in more.as_object().into_iter().flatten() {
         webhook[key] = value.clone();
     }
-    let made =
+    let created =
         cluster.post(&format!("{GROUP}/{resource}"), &json!({"metadata": {"name": name}, "webhooks": [webhook]})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    made
+    assert_eq!(created.status, 201, "{}", created.text);
+    created
 }
 
 async fn mutating(cluster: &Cluster, name: &str, client: Value, more: &Value) {
@@ -37,7 +37,7 @@ fn map(name: &str, data: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn objects_are_changed_in_turn_and_judged_as_they_became() {
+async fn objects_are_mutated_in_order_and_then_validated() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let hook = Hook::start(|path, request| match path.split('?').next().unwrap_or_default() {
@@ -58,34 +58,34 @@ async fn objects_are_changed_in_turn_and_judged_as_they_became() {
     mutating(&cluster, "a-first", hook.at("/first"), &json!({"reinvocationPolicy": "IfNeeded"})).await;
     validating(&cluster, "judge", hook.at("/judge"), &json!({})).await;
 
-    let made = cluster.post(&maps, &map("x", &json!({"own": "1"}))).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(made.json()["data"], json!({"own": "1", "first": "done", "second": "done"}));
-    assert_eq!(made.headers["warning"], "299 - \"seen\"");
+    let created = cluster.post(&maps, &map("x", &json!({"own": "1"}))).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(created.json()["data"], json!({"own": "1", "first": "done", "second": "done"}));
+    assert_eq!(created.headers["warning"], "299 - \"seen\"");
     // The first is reinvoked because the second changed the object after it. The second is called once.
-    assert_eq!((hook.asked("/first").len(), hook.asked("/second").len()), (2, 1));
-    let judged = hook.asked("/judge");
-    assert_eq!(judged[0]["object"]["data"]["second"], "done");
-    assert_eq!(judged[0]["options"], json!({"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1"}));
-    assert_eq!(judged[0]["userInfo"]["groups"][0], "system:masters");
+    assert_eq!((hook.requests("/first").len(), hook.requests("/second").len()), (2, 1));
+    let result = hook.requests("/judge");
+    assert_eq!(result[0]["object"]["data"]["second"], "done");
+    assert_eq!(result[0]["options"], json!({"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1"}));
+    assert_eq!(result[0]["userInfo"]["groups"][0], "system:masters");
 
-    let refused = cluster.merge(&format!("{maps}/x"), &json!({"data": {"bad": "yes"}})).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (403, "Forbidden"));
-    assert_eq!(refused.message(), "admission webhook \"judge.example.com\" denied the request: it is bad");
-    let judged = hook.asked("/judge");
-    assert_eq!(judged.len(), 2, "a refusal is not asked for twice");
-    assert_eq!((&judged[1]["operation"], &judged[1]["oldObject"]["data"]["bad"]), (&json!("UPDATE"), &Value::Null));
+    let rejected = cluster.merge(&format!("{maps}/x"), &json!({"data": {"bad": "yes"}})).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (403, "Forbidden"));
+    assert_eq!(rejected.message(), "admission webhook \"judge.example.com\" denied the request: it is bad");
+    let result = hook.requests("/judge");
+    assert_eq!(result.len(), 2, "a denial is not retried");
+    assert_eq!((&result[1]["operation"], &result[1]["oldObject"]["data"]["bad"]), (&json!("UPDATE"), &Value::Null));
 
     // The first webhook returns a patch, but a delete has no object to patch.
-    let refused = cluster.delete(&format!("{maps}/x")).await;
-    let why = "attempted to modify the object, which is not supported for this operation";
-    let why = format!("Internal error occurred: admission webhook \"a-first.example.com\" {why}");
-    assert_eq!((refused.status, refused.message()), (500, why));
+    let rejected = cluster.delete(&format!("{maps}/x")).await;
+    let reason = "attempted to modify the object, which is not supported for this operation";
+    let reason = format!("Internal error occurred: admission webhook \"a-first.example.com\" {reason}");
+    assert_eq!((rejected.status, rejected.message()), (500, reason));
     assert_eq!(cluster.delete(&format!("{GROUP}/mutatingwebhookconfigurations/a-first")).await.status, 200);
 
     assert_eq!(cluster.delete(&format!("{maps}/x")).await.status, 200);
-    let judged = hook.asked("/judge");
-    let gone = &judged[2];
+    let result = hook.requests("/judge");
+    let gone = &result[2];
     assert_eq!((&gone["operation"], &gone["object"], &gone["name"]), (&json!("DELETE"), &Value::Null, &json!("x")));
     assert_eq!(gone["oldObject"]["metadata"]["name"], "x");
     assert_eq!(gone["options"]["kind"], "DeleteOptions");
@@ -93,7 +93,7 @@ async fn objects_are_changed_in_turn_and_judged_as_they_became() {
 
 /// As in the conformance tests with Pods: a patched object is defaulted like a request body.
 #[tokio::test]
-async fn what_a_webhook_adds_to_a_pod_gets_its_defaults() {
+async fn fields_added_by_a_webhook_are_defaulted() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let account = json!({"metadata": {"name": "default"}});
@@ -108,33 +108,33 @@ async fn what_a_webhook_adds_to_a_pod_gets_its_defaults() {
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
     mutating(&cluster, "pods", hook.at("/"), &json!({"rules": [rule]})).await;
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "c"}]}});
-    let made = cluster.post("/api/v1/namespaces/a/pods", &pod).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    let added = &made.json()["spec"]["initContainers"][0];
+    let created = cluster.post("/api/v1/namespaces/a/pods", &pod).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    let added = &created.json()["spec"]["initContainers"][0];
     assert_eq!(added["terminationMessagePolicy"], "File");
     // The built-in plugins run again, so the added container mounts the service account token like the others.
-    assert_eq!(added["volumeMounts"], made.json()["spec"]["containers"][0]["volumeMounts"]);
+    assert_eq!(added["volumeMounts"], created.json()["spec"]["containers"][0]["volumeMounts"]);
     assert!(added["volumeMounts"].is_array(), "{added}");
 }
 
 #[tokio::test]
-async fn a_webhook_that_cannot_be_asked_refuses_unless_it_may_fail() {
+async fn unreachable_webhook_follows_its_failure_policy() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let hook = Hook::start(|path, _| (!path.starts_with("/slow")).then(|| json!({"allowed": true}))).await;
     let only = |name: &str| json!({"objectSelector": {"matchLabels": {"case": name}}, "timeoutSeconds": 1});
     let open = json!({"objectSelector": {"matchLabels": {"case": "open"}}, "failurePolicy": "Ignore"});
-    let mut stranger = hook.at("/");
-    stranger.as_object_mut().unwrap().remove("caBundle");
-    let nobody = json!({"service": {"namespace": "a", "name": "none"}});
+    let mut untrusted = hook.at("/");
+    untrusted.as_object_mut().unwrap().remove("caBundle");
+    let anonymous = json!({"service": {"namespace": "a", "name": "none"}});
     validating(&cluster, "slow", hook.at("/slow"), &only("slow")).await;
-    validating(&cluster, "stranger", stranger, &only("stranger")).await;
-    validating(&cluster, "nobody", nobody.clone(), &only("nobody")).await;
-    validating(&cluster, "open", nobody, &open).await;
+    validating(&cluster, "stranger", untrusted, &only("stranger")).await;
+    validating(&cluster, "nobody", anonymous.clone(), &only("nobody")).await;
+    validating(&cluster, "open", anonymous, &open).await;
     let create =
         async |case: &str| cluster.post(&maps, &json!({"metadata": {"name": case, "labels": {"case": case}}})).await;
     let port = hook.port;
-    for (case, why) in [
+    for (case, reason) in [
         ("slow", format!("Post \"https://127.0.0.1:{port}/slow?timeout=1s\": context deadline exceeded")),
         (
             "stranger",
@@ -145,16 +145,16 @@ async fn a_webhook_that_cannot_be_asked_refuses_unless_it_may_fail() {
         ),
         ("nobody", "Post \"https://none.a.svc:443/?timeout=1s\": service \"none\" not found".to_owned()),
     ] {
-        let refused = create(case).await;
-        assert_eq!((refused.status, refused.reason().as_str()), (500, "InternalError"));
-        let call = format!("failed calling webhook \"{case}.example.com\": failed to call webhook: {why}");
-        assert_eq!(refused.message(), format!("Internal error occurred: {call}"));
+        let rejected = create(case).await;
+        assert_eq!((rejected.status, rejected.reason().as_str()), (500, "InternalError"));
+        let call = format!("failed calling webhook \"{case}.example.com\": failed to call webhook: {reason}");
+        assert_eq!(rejected.message(), format!("Internal error occurred: {call}"));
     }
     assert_eq!(create("open").await.status, 201);
 }
 
 #[tokio::test]
-async fn a_service_stands_for_its_webhook_and_streams_can_be_refused() {
+async fn webhook_is_reached_by_service_and_can_deny_streams() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let hook = Hook::start(|_, request| {
@@ -163,33 +163,33 @@ async fn a_service_stands_for_its_webhook_and_streams_can_be_refused() {
     })
     .await;
     let service = json!({"metadata": {"name": "hook"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
-    let made = cluster.post("/api/v1/namespaces/a/services", &service).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post("/api/v1/namespaces/a/services", &service).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["configmaps", "pods/attach"]});
     validating(&cluster, "hook", hook.behind_service("/judge"), &json!({"rules": [rule]})).await;
-    let made = cluster.post(&maps, &map("x", &json!({}))).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(hook.asked("/judge").len(), 1);
-    let refused = cluster.get("/api/v1/namespaces/a/pods/p/attach?stdout=true&container=c").await;
-    assert_eq!(refused.message(), "admission webhook \"hook.example.com\" denied the request: nobody attaches here");
+    let created = cluster.post(&maps, &map("x", &json!({}))).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(hook.requests("/judge").len(), 1);
+    let rejected = cluster.get("/api/v1/namespaces/a/pods/p/attach?stdout=true&container=c").await;
+    assert_eq!(rejected.message(), "admission webhook \"hook.example.com\" denied the request: nobody attaches here");
     let stream = json!({"apiVersion": "v1", "kind": "PodAttachOptions", "stdout": true, "container": "c"});
-    let asked = hook.asked("/judge");
-    assert_eq!((&asked[1]["object"], &asked[1]["subResource"]), (&stream, &json!("attach")));
-    assert_eq!(asked[1]["kind"]["kind"], "PodAttachOptions");
+    let requested = hook.requests("/judge");
+    assert_eq!((&requested[1]["object"], &requested[1]["subResource"]), (&stream, &json!("attach")));
+    assert_eq!(requested[1]["kind"]["kind"], "PodAttachOptions");
 }
 
 #[tokio::test]
-async fn a_dry_run_is_told_as_such_and_nobody_judges_configurations() {
+async fn dry_run_is_flagged_and_configurations_are_exempt() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let hook = Hook::start(|_, _| Some(json!({"allowed": false}))).await;
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*/*"]});
     validating(&cluster, "all", hook.at("/"), &json!({"rules": [rule]})).await;
-    let refused = cluster.post(&format!("{maps}?dryRun=All"), &map("x", &json!({}))).await;
-    assert_eq!(refused.message(), "admission webhook \"all.example.com\" denied the request without explanation");
-    assert_eq!(refused.status, 400);
-    assert_eq!(hook.asked("/")[0]["dryRun"], true);
-    assert_eq!(hook.asked("/")[0]["options"]["dryRun"], json!(["All"]));
+    let rejected = cluster.post(&format!("{maps}?dryRun=All"), &map("x", &json!({}))).await;
+    assert_eq!(rejected.message(), "admission webhook \"all.example.com\" denied the request without explanation");
+    assert_eq!(rejected.status, 400);
+    assert_eq!(hook.requests("/")[0]["dryRun"], true);
+    assert_eq!(hook.requests("/")[0]["options"]["dryRun"], json!(["All"]));
     let review = json!({"spec": {"resourceAttributes": {"verb": "get", "resource": "pods"}}});
     let review = cluster.post("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review).await;
     assert_eq!(review.status, 201, "{}", review.text);
@@ -198,7 +198,7 @@ async fn a_dry_run_is_told_as_such_and_nobody_judges_configurations() {
 }
 
 #[tokio::test]
-async fn a_webhook_learns_who_calls_where_the_configuration_says_it() {
+async fn webhook_receives_the_configured_credentials() {
     let mut cluster = Cluster::new();
     let path = |name: &str| cluster.dir.path().join(name);
     let user =
@@ -221,19 +221,19 @@ async fn a_webhook_learns_who_calls_where_the_configuration_says_it() {
     let maps = cluster.namespace("a").await;
     let hook = Hook::demanding(&cluster.pki("ca.crt"), |_, _| Some(json!({"allowed": true}))).await;
     validating(&cluster, "judge", hook.at("/"), &json!({})).await;
-    let made = cluster.post(&maps, &map("x", &json!({}))).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert_eq!(hook.asked("/").len(), 1);
+    let created = cluster.post(&maps, &map("x", &json!({}))).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert_eq!(hook.requests("/").len(), 1);
     // The other plugin has no configuration, so it calls without credentials.
     mutating(&cluster, "change", hook.at("/"), &json!({})).await;
-    let refused = cluster.post(&maps, &map("y", &json!({}))).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (500, "InternalError"), "{}", refused.text);
-    assert!(refused.message().contains("failed calling webhook \"change.example.com\""), "{}", refused.text);
+    let rejected = cluster.post(&maps, &map("y", &json!({}))).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (500, "InternalError"), "{}", rejected.text);
+    assert!(rejected.message().contains("failed calling webhook \"change.example.com\""), "{}", rejected.text);
 }
 
 /// As kube-apiserver 1.37.2 does.
 #[tokio::test]
-async fn a_webhook_hears_the_grace_of_a_pod_and_changes_no_kind() {
+async fn webhook_sees_the_grace_period_and_cannot_change_the_kind() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
@@ -250,11 +250,11 @@ async fn a_webhook_hears_the_grace_of_a_pod_and_changes_no_kind() {
     let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "c"}]});
     cluster.post("/api/v1/namespaces/a/pods", &json!({"metadata": {"name": "p"}, "spec": spec})).await;
     cluster.delete("/api/v1/namespaces/a/pods/p").await;
-    assert_eq!(hook.asked("/pods")[0]["options"]["gracePeriodSeconds"], 30);
+    assert_eq!(hook.requests("/pods")[0]["options"]["gracePeriodSeconds"], 30);
 }
 
 #[tokio::test]
-async fn nothing_is_created_whose_definition_was_deleted_while_a_webhook_kept_silent() {
+async fn create_fails_if_its_crd_is_deleted_during_a_webhook_call() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let mut held = definition(&json!({"type": "integer"}));
@@ -267,7 +267,7 @@ async fn nothing_is_created_whose_definition_was_deleted_while_a_webhook_kept_si
     validating(&cluster, "silent", hook.at("/"), &terms).await;
     let object = json!({"metadata": {"name": "x"}});
     let (created, _) = tokio::join!(cluster.post(CRONTABS, &object), async {
-        cluster.found("the question", async || hook.asked("/").pop()).await;
+        cluster.wait_for("the question", async || hook.requests("/").pop()).await;
         cluster.delete(DEFINITION).await
     });
     assert_eq!(created.status, 403, "{}", created.text);

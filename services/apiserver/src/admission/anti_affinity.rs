@@ -41,18 +41,18 @@ mod tests {
     use crate::admission::testing::Write;
 
     #[tokio::test]
-    async fn only_nodes_are_kept_free() {
-        let judge = async |keys: &[&str]| {
+    async fn allows_only_the_hostname_topology_key() {
+        let validate = async |keys: &[&str]| {
             let terms: Vec<_> = keys.iter().map(|key| json!({"topologyKey": key})).collect();
             let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}});
             let pod = json!({"metadata": {"name": "p"}, "spec": {"affinity": affinity}});
             Write::create("", "pods", pod).validate(&LimitPodHardAntiAffinityTopology).await
         };
-        assert!(judge(&[]).await.is_ok());
-        assert!(judge(&[HOSTNAME]).await.is_ok());
-        let refused = judge(&[HOSTNAME, "zone"]).await.unwrap_err();
-        let why = "pods \"p\" is forbidden: affinity.PodAntiAffinity.RequiredDuringScheduling has TopologyKey zone but only \
+        assert!(validate(&[]).await.is_ok());
+        assert!(validate(&[HOSTNAME]).await.is_ok());
+        let rejected = validate(&[HOSTNAME, "zone"]).await.unwrap_err();
+        let reason = "pods \"p\" is forbidden: affinity.PodAntiAffinity.RequiredDuringScheduling has TopologyKey zone but only \
                    key kubernetes.io/hostname is allowed";
-        assert_eq!((refused.code, refused.message.as_str()), (403, why));
+        assert_eq!((rejected.code, rejected.message.as_str()), (403, reason));
     }
 }

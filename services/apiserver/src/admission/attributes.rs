@@ -113,16 +113,16 @@ impl Attributes<'_> {
 
     /// Replaces the object with the result of a webhook's or policy's mutation.
     pub(super) fn replace(&mut self, mut object: Value) {
-        let Some(place) = self.object.as_deref_mut() else { return };
-        managers::keep(self.context, place, &mut object);
-        *place = object;
+        let Some(location) = self.object.as_deref_mut() else { return };
+        managers::restore_if_invalid(self.context, location, &mut object);
+        *location = object;
         self.versions.forget();
     }
 
     /// A Forbidden error in upstream's format: `pods "web" is forbidden: …`.
     #[must_use]
-    pub(crate) fn forbidden(&self, why: impl std::fmt::Display) -> Status {
-        Status::forbidden(&self.kind.group_resource(), self.display_name(), why)
+    pub(crate) fn forbidden(&self, reason: impl std::fmt::Display) -> Status {
+        Status::forbidden(&self.kind.group_resource(), self.display_name(), reason)
     }
 
     /// The best available name for messages, even before one has been generated.

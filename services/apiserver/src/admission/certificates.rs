@@ -25,8 +25,8 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 async fn may(authorizer: &Authorizer, context: &Context, verb: &str, signer: &str) -> bool {
     let all = signer.split_once('/').map(|(domain, _)| format!("{domain}/*"));
     for name in std::iter::once(signer).chain(all.as_deref()) {
-        let question = auth::Attributes::resource(verb, GROUP, "signers").named("", name);
-        if authorizer.authorize(context, &question).await.allowed() {
+        let access = auth::Attributes::resource(verb, GROUP, "signers").named("", name);
+        if authorizer.authorize(context, &access).await.allowed() {
             return true;
         }
     }
@@ -88,8 +88,8 @@ impl CertificateSigning {
         if old["status"] == attributes.object()["status"] || may(&self.authorizer, context, "sign", signer).await {
             return Ok(());
         }
-        let why = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", context.user.name);
-        let error = field::forbidden(&Path::new("spec").child("signerName"), why);
+        let reason = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", context.user.name);
+        let error = field::forbidden(&Path::new("spec").child("signerName"), reason);
         Err(Status::invalid(&attributes.kind.gvk(), meta::name(old), vec![error]))
     }
 }
@@ -173,7 +173,8 @@ impl Plugin for CertificateSubjectRestriction {
             return Ok(());
         }
         let organizations = subject(request, &OID_X509_ORGANIZATION_NAME);
-        let organizations = organizations.map_err(|why| attributes.forbidden(format!("failed to parse CSR: {why}")))?;
+        let organizations =
+            organizations.map_err(|reason| attributes.forbidden(format!("failed to parse CSR: {reason}")))?;
         if organizations.iter().any(|organization| organization == MASTERS) {
             let name = meta::name(request);
             tracing::debug!(name, "certificate signing request for {MASTERS} refused");
@@ -204,12 +205,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admission::testing::{self, Behind, Write};
+    use crate::admission::testing::{self, FakeStore, Write};
     use crate::contract::UserInfo;
 
     #[tokio::test]
-    async fn who_answers_a_pods_request_may_sign() {
-        let plugin = CertificateSigning::new(testing::authorizer(&Behind::seen(vec![])));
+    async fn pod_certificate_status_requires_sign_permission() {
+        let plugin = CertificateSigning::new(testing::authorizer(&FakeStore::seen(vec![])));
         let request = |chain: &str| {
             json!({
                 "metadata": {"name": "r"}, "spec": {"signerName": "a.com/one"}, "status": {"certificateChain": chain},
@@ -217,16 +218,16 @@ mod tests {
         };
         let write = |chain: &str| Write::update(GROUP, POD_REQUESTS, request(""), request(chain)).sub("status");
         let alice = || UserInfo::new("alice", &[]);
-        assert!(write("").by(alice()).validate(&plugin).await.is_ok(), "nothing is answered");
-        let refused = write("x").by(alice()).validate(&plugin).await.unwrap_err();
-        let why = "PodCertificateRequest.certificates.k8s.io \"r\" is invalid: spec.signerName: Forbidden: User \"alice\" is not \
+        assert!(write("").by(alice()).validate(&plugin).await.is_ok(), "no certificate is issued");
+        let rejected = write("x").by(alice()).validate(&plugin).await.unwrap_err();
+        let reason = "PodCertificateRequest.certificates.k8s.io \"r\" is invalid: spec.signerName: Forbidden: User \"alice\" is not \
                    permitted to \"sign\" for signer \"a.com/one\"";
-        assert_eq!((refused.code(), &*refused.message), (422, why));
+        assert_eq!((rejected.code(), &*rejected.message), (422, reason));
         assert!(write("x").by(UserInfo::new("root", &[MASTERS])).validate(&plugin).await.is_ok());
     }
 
     #[tokio::test]
-    async fn who_attests_may_do_it_for_the_signer() {
+    async fn trust_bundle_requires_attest_permission() {
         let group = "rbac.authorization.k8s.io";
         let rule =
             json!({"apiGroups": [GROUP], "resources": ["signers"], "resourceNames": ["a.com/*"], "verbs": ["attest"]});
@@ -240,42 +241,42 @@ mod tests {
             "roleRef": {"apiGroup": group, "kind": "ClusterRole", "name": "r"},
             "subjects": [{"apiGroup": group, "kind": "User", "name": "alice"}],
         });
-        let plugin = ClusterTrustBundleAttest::new(testing::authorizer(&Behind::seen(vec![role, binding])));
+        let plugin = ClusterTrustBundleAttest::new(testing::authorizer(&FakeStore::seen(vec![role, binding])));
         let bundle = |signer: &str, trusted: &str, finalizers: &[&str]| {
             let metadata = json!({"name": "b", "finalizers": finalizers});
             json!({"metadata": metadata, "spec": {"signerName": signer, "trustBundle": trusted}})
         };
-        let judge = async |write: Write| {
+        let validate = async |write: Write| {
             write.by(UserInfo::new("alice", &[])).validate(&plugin).await.map_err(|status| status.message)
         };
         let create = |signer: &str| Write::create(GROUP, "clustertrustbundles", bundle(signer, "x", &[]));
-        assert_eq!(judge(create("")).await, Ok(()));
-        assert_eq!(judge(create("a.com/one")).await, Ok(()));
-        let why = "clustertrustbundles.certificates.k8s.io \"b\" is forbidden: user not permitted to attest for signerName \"b.com/one\"";
-        assert_eq!(judge(create("b.com/one")).await.unwrap_err(), why);
+        assert_eq!(validate(create("")).await, Ok(()));
+        assert_eq!(validate(create("a.com/one")).await, Ok(()));
+        let reason = "clustertrustbundles.certificates.k8s.io \"b\" is forbidden: user not permitted to attest for signerName \"b.com/one\"";
+        assert_eq!(validate(create("b.com/one")).await.unwrap_err(), reason);
         let change = |trusted: &str, finalizers: &[&str]| {
             let (old, new) = (bundle("b.com/one", "x", &[]), bundle("b.com/one", trusted, finalizers));
             Write::update(GROUP, "clustertrustbundles", old, new)
         };
-        assert_eq!(judge(change("x", &["f"])).await, Ok(()), "the garbage collector attests nothing");
-        assert_eq!(judge(change("y", &[])).await.unwrap_err(), why);
+        assert_eq!(validate(change("x", &["f"])).await, Ok(()), "the garbage collector attests nothing");
+        assert_eq!(validate(change("y", &[])).await.unwrap_err(), reason);
     }
 
     #[tokio::test]
-    async fn nobody_becomes_a_master_whatever_the_letters() {
-        let asks = async |organization: DnValue| {
-            let mut asked = CertificateParams::default();
-            asked.distinguished_name.push(DnType::OrganizationName, organization);
-            let asked = asked.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
-            let request = base64::engine::general_purpose::STANDARD.encode(asked);
+    async fn rejects_system_masters_in_any_encoding() {
+        let requests = async |organization: DnValue| {
+            let mut requested = CertificateParams::default();
+            requested.distinguished_name.push(DnType::OrganizationName, organization);
+            let requested = requested.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+            let request = base64::engine::general_purpose::STANDARD.encode(requested);
             let request = json!({"metadata": {"name": "r"}, "spec": {"signerName": CLIENT_SIGNER, "request": request}});
             let write = Write::create(GROUP, REQUESTS, request).by(UserInfo::new("alice", &[]));
             write.validate(&CertificateSubjectRestriction).await
         };
-        assert!(asks("ops".into()).await.is_ok());
-        assert_eq!(asks(MASTERS.into()).await.unwrap_err().code(), 403);
+        assert!(requests("ops".into()).await.is_ok());
+        assert_eq!(requests(MASTERS.into()).await.unwrap_err().code(), 403);
         // A certificate with this encoding would be accepted: see `trireme_service::tls::Peer`.
         let old = DnValue::TeletexString(TeletexString::try_from(MASTERS).unwrap());
-        assert_eq!(asks(old).await.unwrap_err().code(), 403);
+        assert_eq!(requests(old).await.unwrap_err().code(), 403);
     }
 }

@@ -26,7 +26,7 @@ use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::contract::Objects;
 use crate::conversion::Converter;
-use crate::error::{Error, overdue};
+use crate::error::{Error, timed_out};
 use crate::required_kinds;
 use crate::webhooks::Clients;
 
@@ -44,7 +44,7 @@ pub(crate) trait Plugin: Send + Sync {
     /// Receives the plugin's section of `--admission-control-config-file` before any request. Only called for enabled
     /// plugins.
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
-        configuration.map_or(Ok(()), |_| Err("it takes no configuration here".to_owned()))
+        configuration.map_or(Ok(()), |_| Err("the plugin takes no configuration".to_owned()))
     }
 
     /// Mutates the object before it is validated.
@@ -96,13 +96,13 @@ impl Chain {
         );
         let namespaces = namespace::Namespaces::new(objects(), kind("", "namespaces")?);
         let matcher = Matcher::new(objects(), namespaces.clone());
-        let judging = PolicyEvaluator {
+        let evaluator = PolicyEvaluator {
             objects: objects(),
             matcher: matcher.clone(),
             converter: converter.clone(),
             authorizer: authorizer.clone(),
         };
-        let asking = WebhookDispatcher {
+        let dispatcher = WebhookDispatcher {
             matcher,
             clients: clients.clone(),
             converter: converter.clone(),
@@ -156,24 +156,24 @@ impl Chain {
             Arc::new(declared_features::NodeDeclaredFeatureValidator::new(objects(), nodes.clone())),
             Arc::new(pod_resize::PodResizeValidator::new(objects(), nodes)),
             Arc::new(MutatingAdmissionPolicy::new(
-                judging.clone(),
+                evaluator.clone(),
                 configurations("mutatingadmissionpolicies")?,
                 configurations("mutatingadmissionpolicybindings")?,
             )),
             Arc::new(MutatingAdmissionWebhook::new(
                 objects(),
                 configurations("mutatingwebhookconfigurations")?,
-                asking.clone(),
+                dispatcher.clone(),
             )),
             Arc::new(ValidatingAdmissionPolicy::new(
-                judging,
+                evaluator,
                 configurations("validatingadmissionpolicies")?,
                 configurations("validatingadmissionpolicybindings")?,
             )),
             Arc::new(ValidatingAdmissionWebhook::new(
                 objects(),
                 configurations("validatingwebhookconfigurations")?,
-                asking,
+                dispatcher,
             )),
             Arc::new(quota::ResourceQuota::new(
                 objects(),
@@ -235,7 +235,7 @@ impl Chain {
         }
         // Fail-open policies and webhooks time out at the deadline, which the client chooses. The write must not
         // proceed without them.
-        if attributes.context.remaining().is_zero() { Err(overdue()) } else { Ok(()) }
+        if attributes.context.remaining().is_zero() { Err(timed_out()) } else { Ok(()) }
     }
 }
 
@@ -266,8 +266,8 @@ fn is_on(name: &str, config: &Config) -> bool {
 fn configure(plugins: &mut [Arc<dyn Plugin>], configuration: &Configuration) -> Result<(), Error> {
     for plugin in plugins.iter_mut().filter_map(Arc::get_mut) {
         let name = plugin.name();
-        plugin.configure(configuration.of(name)).map_err(|why| {
-            Error::Flag(format!("--admission-control-config-file: couldn't init admission plugin {name:?}: {why}"))
+        plugin.configure(configuration.of(name)).map_err(|reason| {
+            Error::Flag(format!("--admission-control-config-file: couldn't init admission plugin {name:?}: {reason}"))
         })?;
     }
     Ok(())
@@ -295,37 +295,37 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admission::testing::{self, Behind};
+    use crate::admission::testing::{self, FakeStore};
     use crate::auth;
 
     #[test]
-    fn flags_name_plugins_that_there_are() {
+    fn rejects_unknown_plugin_names() {
         let names = ["LimitRanger", "NodeRestriction"];
         let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        let judged = |enable: &[&str], disable: &[&str]| {
+        let result = |enable: &[&str], disable: &[&str]| {
             check(&names, &list(enable), &list(disable)).map_err(|error| error.to_string())
         };
-        assert!(judged(&["NodeRestriction"], &["LimitRanger"]).is_ok());
-        for (enable, disable, why) in [
+        assert!(result(&["NodeRestriction"], &["LimitRanger"]).is_ok());
+        for (enable, disable, reason) in [
             (&["Nope"][..], &[][..], "\"Nope\" is unknown"),
             (&[], &["Nope"], "\"Nope\" is unknown"),
             (&["LimitRanger"], &["LimitRanger"], "both name \"LimitRanger\""),
         ] {
-            let refused = judged(enable, disable).unwrap_err();
-            assert!(refused.contains(why), "{refused}");
+            let rejected = result(enable, disable).unwrap_err();
+            assert!(rejected.contains(reason), "{rejected}");
         }
     }
 
     /// The plugins enabled by these flags, or the startup error.
     fn chain(flags: &[&str]) -> Result<Vec<&'static str>, String> {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
-        let behind = Behind::seen(Vec::new());
-        let objects: Arc<dyn Objects> = behind.clone();
+        let store = FakeStore::seen(Vec::new());
+        let objects: Arc<dyn Objects> = store.clone();
         let registry = Registry::builtin();
         let kinds = Arc::new(move || Arc::new(registry.clone()));
         let clients = Clients::new(auth::testing::Objects::of(Vec::new()));
         let converter = Converter::new(clients.clone());
-        let authorizer = testing::authorizer(&behind);
+        let authorizer = testing::authorizer(&store);
         let chain = Chain::new(&objects, &authorizer, registry, kinds, &config, &clients, &converter);
         let chain = chain.map_err(|error| error.to_string())?;
         Ok(chain.plugins.iter().map(|plugin| plugin.name()).collect())
@@ -333,20 +333,20 @@ mod tests {
 
     /// As upstream, whose storage rejects requests that are past their deadline.
     #[tokio::test]
-    async fn nobody_outwaits_those_who_judge() {
+    async fn admission_stops_at_the_deadline() {
         let plugin: Arc<dyn Plugin> = Arc::new(always::AlwaysAdmit);
         let chain = Chain { plugins: [plugin].into() };
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "namespace": "b"}});
         let mut write = testing::Write::by_admin(map);
         assert_eq!(chain.validate(&write.attributes()).await, Ok(()));
         write.context.deadline = tokio::time::Instant::now();
-        let refused = chain.validate(&write.attributes()).await.unwrap_err();
-        let why = "Timeout: request did not complete within requested timeout - context deadline exceeded";
-        assert_eq!((refused.code(), &*refused.message), (504, why));
+        let rejected = chain.validate(&write.attributes()).await.unwrap_err();
+        let reason = "Timeout: request did not complete within requested timeout - context deadline exceeded";
+        assert_eq!((rejected.code(), &*rejected.message), (504, reason));
     }
 
     #[test]
-    fn the_default_plugins_are_upstreams_in_its_order() {
+    fn default_plugins_match_upstream_order() {
         let upstream = [
             "NamespaceLifecycle",
             "LimitRanger",
@@ -380,13 +380,14 @@ mod tests {
     }
 
     #[test]
-    fn others_are_switched_on_and_configured() {
+    fn flags_enable_and_configure_other_plugins() {
         let on = chain(&["--enable-admission-plugins=AlwaysDeny,AlwaysAdmit", "--disable-admission-plugins=Priority"]);
         let on = on.unwrap();
         assert_eq!((on.first(), on.last()), (Some(&"AlwaysAdmit"), Some(&"AlwaysDeny")));
         assert!(!on.contains(&"Priority"));
-        let refused = chain(&["--enable-admission-plugins=EventRateLimit"]).unwrap_err();
-        let why = "couldn't init admission plugin \"EventRateLimit\": limits: Invalid value: null: must not be empty";
-        assert!(refused.ends_with(why), "{refused}");
+        let rejected = chain(&["--enable-admission-plugins=EventRateLimit"]).unwrap_err();
+        let reason =
+            "couldn't init admission plugin \"EventRateLimit\": limits: Invalid value: null: must not be empty";
+        assert!(rejected.ends_with(reason), "{rejected}");
     }
 }

@@ -34,7 +34,7 @@ impl Configuration {
     /// Reads the file and the files that it references.
     pub(super) fn load(path: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = path else { return Ok(Self::default()) };
-        let wrong = |why: String| Error::File { path: path.to_owned(), why };
+        let wrong = |reason: String| Error::File { path: path.to_owned(), reason };
         let content = read(path)?;
         if content.get("apiVersion").is_none() && content.get(UNVERSIONED.0).is_some() {
             return Ok(Self { plugins: vec![(UNVERSIONED.1.to_owned(), content)] });
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn plugins_are_told_in_place_or_in_files_of_their_own() {
+    fn reads_inline_and_referenced_configuration() {
         let found = load(
             "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugins:\n\
              - name: A\n  configuration: {b: 2}\n- name: B\n  path: own.yaml\n- name: C\n",
@@ -96,14 +96,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_file_is_refused() {
-        for (text, why) in [
+    fn rejects_invalid_files() {
+        for (text, reason) in [
             ("kind: AdmissionConfiguration\n", "apiVersion is null"),
             ("apiVersion: apiserver.config.k8s.io/v1\nkind: Pod\n", "kind is \"Pod\""),
             ("apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugin: []\n", "unknown field"),
         ] {
-            let refused = load(text).unwrap_err();
-            assert!(refused.contains(why), "{refused}");
+            let rejected = load(text).unwrap_err();
+            assert!(rejected.contains(reason), "{rejected}");
         }
     }
 }

@@ -80,37 +80,37 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
     #[tokio::test]
-    async fn a_node_has_to_know_how() {
+    async fn node_must_declare_required_features() {
         let known = |features: &[&str]| {
             let status = json!({"declaredFeatures": features});
             json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}, "status": status})
         };
         let pod = |generation: i64, all: &str, initial: &str, policy: Value| {
-            let asks = |cpu: &str| json!({"requests": {"cpu": cpu}});
-            let container = json!({"name": "i", "resources": asks(initial), "restartPolicy": policy});
-            let spec = json!({"nodeName": "n", "resources": asks(all), "initContainers": [container]});
+            let requests = |cpu: &str| json!({"requests": {"cpu": cpu}});
+            let container = json!({"name": "i", "resources": requests(initial), "restartPolicy": policy});
+            let spec = json!({"nodeName": "n", "resources": requests(all), "initContainers": [container]});
             json!({"metadata": {"name": "p", "generation": generation}, "spec": spec})
         };
-        let judge = async |features: &[&str], new: Value, old: Value| {
+        let validate = async |features: &[&str], new: Value, old: Value| {
             let nodes = Registry::builtin().by_resource("", "v1", "nodes").unwrap();
-            let plugin = NodeDeclaredFeatureValidator::new(Behind::seen(vec![known(features)]), nodes);
-            let judged = Write::update("", "pods", old, new).sub("resize").validate(&plugin).await;
-            judged.map_err(|status| status.message)
+            let plugin = NodeDeclaredFeatureValidator::new(FakeStore::seen(vec![known(features)]), nodes);
+            let result = Write::update("", "pods", old, new).sub("resize").validate(&plugin).await;
+            result.map_err(|status| status.message)
         };
         let old = || pod(1, "1", "1", Value::Null);
         let [all, initial] = FEATURES.map(|(name, _)| name);
-        assert_eq!(judge(&[], pod(2, "1000m", "1", Value::Null), old()).await, Ok(()), "nothing is needed");
-        let refused = judge(&[], pod(2, "2", "2", Value::Null), old()).await.unwrap_err();
-        let why = format!(
+        assert_eq!(validate(&[], pod(2, "1000m", "1", Value::Null), old()).await, Ok(()), "nothing is needed");
+        let rejected = validate(&[], pod(2, "2", "2", Value::Null), old()).await.unwrap_err();
+        let reason = format!(
             "pods \"p\" is forbidden: pod update requires features {all}, {initial} which are not available on node \"n\""
         );
-        assert_eq!(refused, why);
-        assert_eq!(judge(&[all, initial], pod(2, "2", "2", Value::Null), old()).await, Ok(()));
-        assert!(judge(&[all], pod(2, "2", "2", Value::Null), old()).await.is_err());
+        assert_eq!(rejected, reason);
+        assert_eq!(validate(&[all, initial], pod(2, "2", "2", Value::Null), old()).await, Ok(()));
+        assert!(validate(&[all], pod(2, "2", "2", Value::Null), old()).await.is_err());
         let sidecar = |generation, cpu| pod(generation, "1", cpu, json!("Always"));
-        assert_eq!(judge(&[], sidecar(2, "2"), sidecar(1, "1")).await, Ok(()));
+        assert_eq!(validate(&[], sidecar(2, "2"), sidecar(1, "1")).await, Ok(()));
     }
 }

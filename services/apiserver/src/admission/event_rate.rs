@@ -140,8 +140,8 @@ impl Plugin for EventRateLimit {
         if reached.is_empty() {
             return Ok(());
         }
-        let why = format!("Too many requests: {}", field::aggregate(&reached));
-        Err(Status::failure(429, Reason::TooManyRequests, why))
+        let reason = format!("Too many requests: {}", field::aggregate(&reached));
+        Err(Status::failure(429, Reason::TooManyRequests, reason))
     }
 }
 
@@ -167,14 +167,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_comes_back_with_time() {
+    async fn burst_refills_over_time() {
         let plugin = plugin(json!([{"type": "User", "qps": 2, "burst": 3}])).unwrap();
         for _ in 0..3 {
             write(&plugin, "a", "p").await.unwrap();
         }
-        let refused = write(&plugin, "a", "p").await.unwrap_err();
-        let why = "Too many requests: limit reached on type User for key a";
-        assert_eq!((refused.code, &refused.reason, refused.message.as_str()), (429, &Reason::TooManyRequests, why));
+        let rejected = write(&plugin, "a", "p").await.unwrap_err();
+        let reason = "Too many requests: limit reached on type User for key a";
+        assert_eq!(
+            (rejected.code, &rejected.reason, rejected.message.as_str()),
+            (429, &Reason::TooManyRequests, reason)
+        );
         write(&plugin, "b", "p").await.unwrap();
         tokio::time::advance(Duration::from_millis(500)).await;
         write(&plugin, "a", "p").await.unwrap();
@@ -182,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn every_limit_is_told_and_the_oldest_key_forgotten() {
+    async fn reports_every_limit_and_evicts_the_oldest_key() {
         let limits = json!([
             {"type": "Server", "qps": 1, "burst": 4},
             {"type": "SourceAndObject", "qps": 1, "burst": 1, "cacheSize": 2},
@@ -192,17 +195,17 @@ mod tests {
             write(&plugin, "a", about).await.unwrap();
         }
         write(&plugin, "a", "p").await.unwrap();
-        let refused = write(&plugin, "a", "p").await.unwrap_err();
-        let why = "Too many requests: [limit reached on type Server for key , limit reached on type SourceAndObject for key Podp]";
-        assert_eq!(refused.message, why);
+        let rejected = write(&plugin, "a", "p").await.unwrap_err();
+        let reason = "Too many requests: [limit reached on type Server for key , limit reached on type SourceAndObject for key Podp]";
+        assert_eq!(rejected.message, reason);
     }
 
     #[test]
     fn limits_have_to_be_configured() {
-        let refused = EventRateLimit::default().configure(None).unwrap_err();
-        assert_eq!(refused, "limits: Invalid value: null: must not be empty");
-        let refused = plugin(json!([{"type": "Pod", "qps": 0, "burst": 1}])).err().unwrap();
-        assert!(refused.contains("limits[0].type: Unsupported value: \"Pod\""), "{refused}");
-        assert!(refused.contains("limits[0].qps: Invalid value: 0: must be positive"), "{refused}");
+        let rejected = EventRateLimit::default().configure(None).unwrap_err();
+        assert_eq!(rejected, "limits: Invalid value: null: must not be empty");
+        let rejected = plugin(json!([{"type": "Pod", "qps": 0, "burst": 1}])).err().unwrap();
+        assert!(rejected.contains("limits[0].type: Unsupported value: \"Pod\""), "{rejected}");
+        assert!(rejected.contains("limits[0].qps: Invalid value: 0: must be positive"), "{rejected}");
     }
 }

@@ -38,12 +38,12 @@ mod tests {
     use crate::admission::testing::Write;
 
     #[tokio::test]
-    async fn addresses_may_only_go() {
+    async fn external_ips_may_only_be_removed() {
         let service = |addresses: &[&str]| json!({"metadata": {"name": "s"}, "spec": {"externalIPs": addresses}});
         let plugin = DenyServiceExternalIPs;
         assert!(Write::create("", "services", service(&[])).validate(&plugin).await.is_ok());
-        let refused = Write::create("", "services", service(&["1.1.1.1"])).validate(&plugin).await.unwrap_err();
-        assert_eq!(refused.message, "services \"s\" is forbidden: Use of external IPs is denied by admission control");
+        let rejected = Write::create("", "services", service(&["1.1.1.1"])).validate(&plugin).await.unwrap_err();
+        assert_eq!(rejected.message, "services \"s\" is forbidden: Use of external IPs is denied by admission control");
         let change = async |from: &[&str], to: &[&str]| {
             Write::update("", "services", service(from), service(to)).validate(&plugin).await.is_ok()
         };

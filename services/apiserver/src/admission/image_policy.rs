@@ -20,9 +20,9 @@ use crate::webhooks::{Clients, Remote, RetryPolicy, verdict};
 /// The prefix of audit annotation keys.
 const ANNOTATION: &str = "imagepolicywebhook.image-policy.k8s.io/";
 /// Pod annotations whose key contains this are sent to the webhook.
-const SEEN: &str = ".image-policy.k8s.io/";
+const FORWARDED_ANNOTATIONS: &str = ".image-policy.k8s.io/";
 /// The maximum number of cached responses.
-const MOST: usize = 1024;
+const MAX_CACHED: usize = 1024;
 const MILLISECOND: i64 = 1_000_000;
 const SECOND: i64 = 1000 * MILLISECOND;
 const MINUTE: i64 = 60 * SECOND;
@@ -31,18 +31,18 @@ const MINUTE: i64 = 60 * SECOND;
 pub(crate) struct ImagePolicyWebhook {
     clients: Clients,
     /// Set once the plugin is configured.
-    judge: Option<ImageBackend>,
+    backend: Option<ImageBackend>,
 }
 
 /// The webhook backend.
 struct ImageBackend {
     remote: Remote,
-    patience: RetryPolicy,
+    retry: RetryPolicy,
     /// The cache TTLs for allow and for deny responses.
-    lives: [Duration; 2],
+    ttls: [Duration; 2],
     /// Whether images are allowed when the backend fails.
     default_allow: bool,
-    answers: LookupCache<Answer, Digest>,
+    cache: LookupCache<ReviewStatus, Digest>,
 }
 
 #[derive(Default, Deserialize)]
@@ -68,7 +68,7 @@ struct Settings {
 /// The backend's response.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Answer {
+struct ReviewStatus {
     allowed: bool,
     reason: String,
     audit_annotations: Option<BTreeMap<String, String>>,
@@ -80,7 +80,7 @@ impl ImagePolicyWebhook {
     /// Calls the backend through `clients`.
     #[must_use]
     pub(crate) fn new(clients: Clients) -> Self {
-        Self { clients, judge: None }
+        Self { clients, backend: None }
     }
 }
 
@@ -88,23 +88,23 @@ impl ImagePolicyWebhook {
 
 impl ImageBackend {
     fn new(settings: &Settings, clients: &Clients) -> Result<Self, String> {
-        let pause = length(settings.retry_backoff, MILLISECOND, [1, 5 * MINUTE], 500 * MILLISECOND)?;
-        let yes = length(settings.allow_ttl, SECOND, [SECOND, 30 * MINUTE], 5 * MINUTE)?;
-        let no = length(settings.deny_ttl, SECOND, [SECOND, 30 * MINUTE], 30 * SECOND)?;
+        let pause = duration(settings.retry_backoff, MILLISECOND, [1, 5 * MINUTE], 500 * MILLISECOND)?;
+        let yes = duration(settings.allow_ttl, SECOND, [SECOND, 30 * MINUTE], 5 * MINUTE)?;
+        let no = duration(settings.deny_ttl, SECOND, [SECOND, 30 * MINUTE], 30 * SECOND)?;
         Ok(Self {
             remote: Remote::load(clients, &settings.kube_config_file)?,
-            patience: RetryPolicy { once: Duration::from_secs(30), pause, always: false },
-            lives: [yes, no],
+            retry: RetryPolicy { once: Duration::from_secs(30), pause, always: false },
+            ttls: [yes, no],
             default_allow: settings.default_allow,
-            answers: LookupCache::new(MOST),
+            cache: LookupCache::new(MAX_CACHED),
         })
     }
 
     /// Returns the backend's decision on these images.
-    async fn ask(&self, spec: &Value, attributes: &Attributes<'_>) -> Result<Answer, String> {
+    async fn review(&self, spec: &Value, attributes: &Attributes<'_>) -> Result<ReviewStatus, String> {
         let key = digest(&spec.to_string());
-        if let Some(answer) = self.answers.get(&key) {
-            return Ok(answer);
+        if let Some(response) = self.cache.get(&key) {
+            return Ok(response);
         }
         let review = json!({
             "kind": "ImageReview",
@@ -113,24 +113,24 @@ impl ImageBackend {
             "spec": spec,
             "status": {"allowed": false},
         });
-        let body = self.remote.ask(review.to_string().into(), attributes.context.deadline, &self.patience).await?;
-        let answer: Answer = verdict("ImageReview", &body)?;
-        let [yes, no] = self.lives;
-        self.answers.put(key, answer.clone(), if answer.allowed { yes } else { no });
-        Ok(answer)
+        let body = self.remote.call(review.to_string().into(), attributes.context.deadline, &self.retry).await?;
+        let response: ReviewStatus = verdict("ImageReview", &body)?;
+        let [yes, no] = self.ttls;
+        self.cache.put(key, response.clone(), if response.allowed { yes } else { no });
+        Ok(response)
     }
 }
 
 /// A configured duration, checked against upstream's bounds.
-fn length(value: i64, unit: i64, [least, most]: [i64; 2], default: i64) -> Result<Duration, String> {
+fn duration(value: i64, unit: i64, [min, max]: [i64; 2], default: i64) -> Result<Duration, String> {
     let nanoseconds = match value {
         -1 => 0,
         0 => default,
         value => {
             let value = value.saturating_mul(unit);
-            if !(least..=most).contains(&value) {
-                let [least, most, value] = [least, most, value].map(duration::format);
-                return Err(format!("valid value is between {least} and {most}, got {value}"));
+            if !(min..=max).contains(&value) {
+                let [min, max, value] = [min, max, value].map(duration::format);
+                return Err(format!("valid value is between {min} and {max}, got {value}"));
             }
             value
         }
@@ -139,7 +139,7 @@ fn length(value: i64, unit: i64, [least, most]: [i64; 2], default: i64) -> Resul
 }
 
 /// The review for a Pod: all of its images, or only those of containers added while it runs.
-fn question(attributes: &Attributes<'_>) -> Value {
+fn image_review(attributes: &Attributes<'_>) -> Value {
     let pod = attributes.object();
     let lists = if attributes.subresource.is_empty() {
         &["containers", "initContainers"][..]
@@ -150,7 +150,7 @@ fn question(attributes: &Attributes<'_>) -> Value {
     let containers: Vec<Value> =
         images.map(|image| if image.is_empty() { json!({}) } else { json!({"image": image}) }).collect();
     let annotations = tree::map(pod, &["metadata", "annotations"]).into_iter().flatten();
-    let annotations = annotations.filter(|(key, _)| key.contains(SEEN));
+    let annotations = annotations.filter(|(key, _)| key.contains(FORWARDED_ANNOTATIONS));
     let annotations: Map<String, Value> = annotations.map(|(key, value)| (key.clone(), value.clone())).collect();
     let mut spec = Map::new();
     if !containers.is_empty() {
@@ -172,32 +172,32 @@ impl Plugin for ImagePolicyWebhook {
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let document = configuration.ok_or("no config specified")?;
         let File { image_policy } = serde_json::from_value(document).map_err(|error| error.to_string())?;
-        self.judge = Some(ImageBackend::new(&image_policy, &self.clients)?);
+        self.backend = Some(ImageBackend::new(&image_policy, &self.clients)?);
         Ok(())
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
         let runs = attributes.is("", "pods") || attributes.is_sub("", "pods", "ephemeralcontainers");
-        let Some(judge) = self.judge.as_ref().filter(|_| writes && runs) else { return Ok(()) };
+        let Some(backend) = self.backend.as_ref().filter(|_| writes && runs) else { return Ok(()) };
         let context = attributes.context;
-        let answer = match judge.ask(&question(attributes), attributes).await {
-            Ok(answer) => answer,
-            Err(why) if judge.default_allow => {
-                tracing::warn!(%why, "image policy webhook failed; admitting the Pod");
+        let response = match backend.review(&image_review(attributes), attributes).await {
+            Ok(response) => response,
+            Err(reason) if backend.default_allow => {
+                tracing::warn!(%reason, "image policy webhook failed; admitting the Pod");
                 context.annotate(&format!("{ANNOTATION}failed-open"), "true");
                 return Ok(());
             }
-            Err(why) => return Err(attributes.forbidden(why)),
+            Err(reason) => return Err(attributes.forbidden(reason)),
         };
-        for (key, value) in answer.audit_annotations.iter().flatten() {
+        for (key, value) in response.audit_annotations.iter().flatten() {
             context.annotate(&format!("{ANNOTATION}{key}"), value);
         }
-        match (answer.allowed, answer.reason.as_str()) {
+        match (response.allowed, response.reason.as_str()) {
             (true, _) => Ok(()),
             (false, "") => Err(attributes.forbidden("one or more images rejected by webhook backend")),
-            (false, why) => {
-                Err(attributes.forbidden(format!("image policy webhook backend denied one or more images: {why}")))
+            (false, reason) => {
+                Err(attributes.forbidden(format!("image policy webhook backend denied one or more images: {reason}")))
             }
         }
     }
@@ -220,8 +220,9 @@ mod tests {
             let allowed = !images.any(|image| image == "bad");
             let reason = if allowed { "" } else { "not allowed" };
             let status = json!({"allowed": allowed, "reason": reason, "auditAnnotations": {"test": "yes"}});
-            let answer = json!({"apiVersion": "imagepolicy.k8s.io/v1alpha1", "kind": "ImageReview", "status": status});
-            (code.load(Ordering::Relaxed), answer)
+            let response =
+                json!({"apiVersion": "imagepolicy.k8s.io/v1alpha1", "kind": "ImageReview", "status": status});
+            (code.load(Ordering::Relaxed), response)
         })
         .await
     }
@@ -241,7 +242,7 @@ mod tests {
 
     /// Based on upstream's `TestContainerCombinations`, `TestWebhookCache` and `TestAnnotationFiltering`.
     #[tokio::test]
-    async fn images_run_if_the_webhook_says_so() {
+    async fn webhook_allows_or_denies_images() {
         let code = Arc::new(AtomicU16::new(200));
         let server = server(code.clone()).await;
         let plugin = plugin(&server, json!({})).unwrap();
@@ -255,10 +256,10 @@ mod tests {
             "kind": "ImageReview", "apiVersion": "imagepolicy.k8s.io/v1alpha1", "metadata": {}, "spec": spec,
             "status": {"allowed": false},
         });
-        assert_eq!(server.heard(), [review]);
-        let refused = create(pod("initContainers", &["good", "bad"])).validate(&plugin).await.unwrap_err();
-        let why = "pods \"p\" is forbidden: image policy webhook backend denied one or more images: not allowed";
-        assert_eq!((refused.code, refused.message.as_str()), (403, why));
+        assert_eq!(server.received(), [review]);
+        let rejected = create(pod("initContainers", &["good", "bad"])).validate(&plugin).await.unwrap_err();
+        let reason = "pods \"p\" is forbidden: image policy webhook backend denied one or more images: not allowed";
+        assert_eq!((rejected.code, rejected.message.as_str()), (403, reason));
         // Ephemeral containers are reviewed separately.
         create(pod("ephemeralContainers", &["bad"])).validate(&plugin).await.unwrap();
         let added = |pod: Value| Write::update("", "pods", pod.clone(), pod).sub("ephemeralcontainers");
@@ -273,13 +274,13 @@ mod tests {
 
     /// Based on upstream's `TestDefaultAllow`.
     #[tokio::test]
-    async fn without_an_answer_the_configuration_decides() {
+    async fn default_allow_applies_when_the_webhook_fails() {
         let server = server(Arc::new(AtomicU16::new(500))).await;
         for default_allow in [true, false] {
             let plugin = plugin(&server, json!({"defaultAllow": default_allow})).unwrap();
             let mut write = Write::create("", "pods", pod("containers", &["bad"]));
-            let judged = plugin.validate(&write.attributes()).await;
-            assert_eq!(judged.is_ok(), default_allow, "{judged:?}");
+            let result = plugin.validate(&write.attributes()).await;
+            assert_eq!(result.is_ok(), default_allow, "{result:?}");
             let failed_open = ("imagepolicywebhook.image-policy.k8s.io/failed-open".to_owned(), "true".to_owned());
             assert_eq!(write.context.annotations().contains(&failed_open), default_allow);
         }
@@ -287,14 +288,14 @@ mod tests {
 
     /// The cases of upstream's `TestConfigNormalization`.
     #[tokio::test]
-    async fn lengths_have_bounds() {
+    async fn durations_are_bounded() {
         let server = server(Arc::new(AtomicU16::new(200))).await;
-        let lives =
-            |more: Value| plugin(&server, more).map(|plugin| plugin.judge.unwrap().lives.map(|life| life.as_secs()));
-        assert_eq!(lives(json!({"allowTTL": 0, "denyTTL": -1})).unwrap(), [300, 0]);
-        assert_eq!(lives(json!({"allowTTL": 1800, "denyTTL": 1})).unwrap(), [1800, 1]);
-        let why = "valid value is between 1s and 30m0s, got 30m1s";
-        assert_eq!(lives(json!({"denyTTL": 1801})).unwrap_err(), why);
+        let ttls =
+            |more: Value| plugin(&server, more).map(|plugin| plugin.backend.unwrap().ttls.map(|ttl| ttl.as_secs()));
+        assert_eq!(ttls(json!({"allowTTL": 0, "denyTTL": -1})).unwrap(), [300, 0]);
+        assert_eq!(ttls(json!({"allowTTL": 1800, "denyTTL": 1})).unwrap(), [1800, 1]);
+        let reason = "valid value is between 1s and 30m0s, got 30m1s";
+        assert_eq!(ttls(json!({"denyTTL": 1801})).unwrap_err(), reason);
         let mut plugin = ImagePolicyWebhook::new(Clients::new(Objects::of(Vec::new())));
         assert_eq!(plugin.configure(None).unwrap_err(), "no config specified");
     }

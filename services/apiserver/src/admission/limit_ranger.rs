@@ -139,7 +139,9 @@ fn check_pod(range: &Value, spec: &Value) -> Vec<String> {
     let pod = Requirements { requests: resources::of_pod(spec, "requests"), limits: resources::of_pod(spec, "limits") };
     for limit in items(&range["spec"]["limits"]) {
         match text(limit, "type") {
-            "Container" => containers.iter().for_each(|asked| check_all("Container", limit, asked, &mut errors)),
+            "Container" => {
+                containers.iter().for_each(|requested| check_all("Container", limit, requested, &mut errors))
+            }
             "Pod" => check_all("Pod", limit, &pod, &mut errors),
             _ => {}
         }
@@ -147,29 +149,30 @@ fn check_pod(range: &Value, spec: &Value) -> Vec<String> {
     errors
 }
 
-fn check_all(of: &str, limit: &Value, asked: &Requirements, errors: &mut Vec<String>) {
+fn check_all(of: &str, limit: &Value, requested: &Requirements, errors: &mut Vec<String>) {
     for (resource, bound) in resources::read(&limit["min"]) {
-        errors.extend(below(of, &resource, &bound, asked));
+        errors.extend(below(of, &resource, &bound, requested));
     }
     for (resource, bound) in resources::read(&limit["max"]) {
-        errors.extend(above(of, &resource, &bound, asked));
+        errors.extend(above(of, &resource, &bound, requested));
     }
     for (resource, bound) in resources::read(&limit["maxLimitRequestRatio"]) {
-        errors.extend(ratio(of, &resource, &bound, asked));
+        errors.extend(ratio(of, &resource, &bound, requested));
     }
 }
 
 fn check_claim(range: &Value, spec: &Value) -> Vec<String> {
     const OF: &str = "PersistentVolumeClaim";
-    let asked = Requirements { requests: resources::read(&spec["resources"]["requests"]), limits: Resources::new() };
+    let requested =
+        Requirements { requests: resources::read(&spec["resources"]["requests"]), limits: Resources::new() };
     let mut errors = Vec::new();
     for limit in limits(range, OF) {
         for (resource, bound) in resources::read(&limit["min"]) {
-            errors.extend(below(OF, &resource, &bound, &asked));
+            errors.extend(below(OF, &resource, &bound, &requested));
         }
         for (resource, bound) in resources::read(&limit["max"]) {
             let start = format!("maximum {resource} usage per {OF} is {bound}");
-            match asked.requests.get(&resource) {
+            match requested.requests.get(&resource) {
                 None => errors.push(format!("{start}.  No request is specified")),
                 Some(request) if *request > bound => errors.push(format!("{start}, but request is {request}")),
                 Some(_) => {}
@@ -179,35 +182,37 @@ fn check_claim(range: &Value, spec: &Value) -> Vec<String> {
     errors
 }
 
-fn below(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Option<String> {
+fn below(of: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
     let start = format!("minimum {resource} usage per {of} is {bound}");
-    let Some(request) = asked.requests.get(resource) else { return Some(format!("{start}.  No request is specified")) };
+    let Some(request) = requested.requests.get(resource) else {
+        return Some(format!("{start}.  No request is specified"));
+    };
     if request < bound {
         return Some(format!("{start}, but request is {request}"));
     }
-    let limit = asked.limits.get(resource).filter(|limit| *limit < bound)?;
+    let limit = requested.limits.get(resource).filter(|limit| *limit < bound)?;
     Some(format!("{start}, but limit is {limit}"))
 }
 
-fn above(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Option<String> {
+fn above(of: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
     let start = format!("maximum {resource} usage per {of} is {bound}");
-    let Some(limit) = asked.limits.get(resource) else { return Some(format!("{start}.  No limit is specified")) };
+    let Some(limit) = requested.limits.get(resource) else { return Some(format!("{start}.  No limit is specified")) };
     if limit > bound {
         return Some(format!("{start}, but limit is {limit}"));
     }
-    let request = asked.requests.get(resource).filter(|request| *request > bound)?;
+    let request = requested.requests.get(resource).filter(|request| *request > bound)?;
     Some(format!("{start}, but request is {request}"))
 }
 
-fn ratio(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Option<String> {
+fn ratio(of: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
     let start = format!("{resource} max limit to request ratio per {of} is {bound}");
     // Use whole milli-units, which floats represent exactly. Otherwise 2.1 / 0.7 would exceed 3.
     let milli = |amount: &Quantity| (amount.as_f64() * 1000.0).round().max(1.0);
     let set = |resources: &Resources| resources.get(resource).filter(|amount| !amount.is_zero()).map(milli);
-    let Some(request) = set(&asked.requests) else {
+    let Some(request) = set(&requested.requests) else {
         return Some(format!("{start}, but no request is specified or request is 0"));
     };
-    let Some(limit) = set(&asked.limits) else {
+    let Some(limit) = set(&requested.limits) else {
         return Some(format!("{start}, but no limit is specified or limit is 0"));
     };
     let ratio = limit / request;
@@ -217,7 +222,7 @@ fn ratio(of: &str, resource: &str, bound: &Quantity, asked: &Requirements) -> Op
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admission::testing::{Behind, validate_pod};
+    use crate::admission::testing::{FakeStore, validate_pod};
     use serde_json::json;
 
     fn container(requests: Value, limits: Value) -> Value {
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_read_like_upstream() {
+    fn limit_errors_match_upstream() {
         let max = range(json!({"type": "Container", "max": {"cpu": "500m"}}));
         let spec = json!({"containers": [container(json!({}), json!({"cpu": "1"}))]});
         assert_eq!(check_pod(&max, &spec), ["maximum cpu usage per Container is 500m, but limit is 1"]);
@@ -249,15 +254,15 @@ mod tests {
         range["metadata"] = json!({"name": "r", "namespace": "new"});
         let registry = trireme_kinds::Registry::builtin();
         let ranges = registry.by_resource("", "v1", "limitranges").unwrap();
-        let plugin = LimitRanger::new(Behind::unseen(vec![range]), ranges);
+        let plugin = LimitRanger::new(FakeStore::unseen(vec![range]), ranges);
         let pod =
             json!({"metadata": {"name": "p"}, "spec": {"containers": [container(json!({}), json!({"cpu": "2"}))]}});
-        let refused = validate_pod(&plugin, pod).await.unwrap_err();
-        assert!(refused.message.contains("maximum cpu usage per Pod is 1, but limit is 2"), "{refused:?}");
+        let rejected = validate_pod(&plugin, pod).await.unwrap_err();
+        assert!(rejected.message.contains("maximum cpu usage per Pod is 1, but limit is 2"), "{rejected:?}");
     }
 
     #[test]
-    fn defaults_are_noted() {
+    fn defaults_are_recorded_in_an_annotation() {
         let defaults = range(json!({"type": "Container", "default": {"cpu": "1"}, "defaultRequest": {"cpu": "100m"}}));
         let mut pod = json!({"metadata": {}, "spec": {"containers": [{"name": "c", "resources": {}}]}});
         set_defaults(&defaults, &mut pod);

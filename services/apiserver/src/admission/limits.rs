@@ -15,7 +15,7 @@ use crate::contract::{Objects, Stored};
 
 /// How stale the cache may be when it reports that a namespace has no limits. Upstream caches that result for 30
 /// seconds because its reads are expensive.
-const MOMENT: Duration = Duration::from_secs(1);
+const MAX_STALENESS: Duration = Duration::from_secs(1);
 
 /// Looks up the limits of namespaces.
 pub(super) struct Limits {
@@ -35,7 +35,7 @@ impl Limits {
     pub(super) async fn of(&self, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
         let cached = || self.objects.reader().list(&self.kind, Some(namespace));
         let now = Instant::now();
-        let is_fresh = self.caught_up.lock().is_some_and(|at| now - at < MOMENT);
+        let is_fresh = self.caught_up.lock().is_some_and(|at| now - at < MAX_STALENESS);
         let found = cached();
         if is_fresh || !found.is_empty() {
             return Ok(found);
@@ -55,20 +55,20 @@ mod tests {
     use serde_json::json;
     use trireme_kinds::Registry;
 
-    use super::super::testing::Behind;
+    use super::super::testing::FakeStore;
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn namespaces_without_limits_share_one_look_at_the_store() {
+    async fn namespaces_without_limits_share_one_store_read() {
         let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "a"}});
-        let behind = Behind::seen(vec![quota]);
-        let limits = Limits::new(behind.clone(), Registry::builtin().by_resource("", "v1", "resourcequotas").unwrap());
+        let store = FakeStore::seen(vec![quota]);
+        let limits = Limits::new(store.clone(), Registry::builtin().by_resource("", "v1", "resourcequotas").unwrap());
         for (namespace, found, waits) in [("a", 1, 0), ("b", 0, 1), ("c", 0, 1), ("a", 1, 1)] {
             assert_eq!(limits.of(namespace).await.unwrap().len(), found);
-            assert_eq!(behind.waits.load(Ordering::Relaxed), waits, "{namespace}");
+            assert_eq!(store.waits.load(Ordering::Relaxed), waits, "{namespace}");
         }
-        tokio::time::advance(MOMENT).await;
+        tokio::time::advance(MAX_STALENESS).await;
         assert!(limits.of("b").await.unwrap().is_empty());
-        assert_eq!(behind.waits.load(Ordering::Relaxed), 2, "what it saw is too old");
+        assert_eq!(store.waits.load(Ordering::Relaxed), 2, "the cache is too stale");
     }
 }

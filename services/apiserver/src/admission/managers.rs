@@ -8,15 +8,15 @@ use trireme_machinery::{meta, ownership};
 use crate::contract::Context;
 
 /// Restores the previous managed fields if those in `changed` are invalid.
-pub(super) fn keep(context: &Context, before: &Value, changed: &mut Value) {
+pub(super) fn restore_if_invalid(context: &Context, before: &Value, changed: &mut Value) {
     let (known, found) = (meta::managed_fields(before), meta::managed_fields(changed));
     if known == found {
         return;
     }
-    if let Err(why) = ownership::check_managers(found) {
+    if let Err(reason) = ownership::check_managers(found) {
         context.warn(format!(
             ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated \
-             mutating admission controller; please fix your requests: {why}"
+             mutating admission controller; please fix your requests: {reason}"
         ));
         meta::set_managed_fields(changed, known.to_vec());
     }
@@ -30,16 +30,16 @@ mod tests {
     use crate::contract::{RequestInfo, UserInfo};
 
     #[test]
-    fn broken_managers_are_put_back() {
+    fn restores_invalid_managed_fields() {
         let object = |entry: Value| json!({"metadata": {"managedFields": [entry]}});
         let manager = |name: &str| json!({"manager": name, "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {}});
         let context = Context::new(RequestInfo::default(), UserInfo::default());
         let before = object(manager("a"));
         let mut changed = object(manager("b"));
-        keep(&context, &before, &mut changed);
+        restore_if_invalid(&context, &before, &mut changed);
         assert_eq!((changed, context.warnings().len()), (object(manager("b")), 0));
         let mut changed = object(json!({"manager": "a", "operation": "Update", "apiVersion": "v1"}));
-        keep(&context, &before, &mut changed);
+        restore_if_invalid(&context, &before, &mut changed);
         assert_eq!(changed, before);
         let [warning] = &context.warnings()[..] else { panic!("{:?}", context.warnings()) };
         assert!(

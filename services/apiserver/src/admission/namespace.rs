@@ -70,9 +70,9 @@ impl Plugin for NamespaceLifecycle {
             return Ok(());
         }
         let name = attributes.namespace;
-        let why = format!("unable to create new content in namespace {name} because it is being terminated");
+        let reason = format!("unable to create new content in namespace {name} because it is being terminated");
         let message = format!("namespace {name} is being terminated");
-        Err(attributes.forbidden(why).with_cause(cause::NAMESPACE_TERMINATING, message, "metadata.namespace"))
+        Err(attributes.forbidden(reason).with_cause(cause::NAMESPACE_TERMINATING, message, "metadata.namespace"))
     }
 }
 
@@ -151,10 +151,10 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
-    fn over(behind: &Arc<Behind>) -> Namespaces {
-        Namespaces::new(behind.clone(), Registry::builtin().by_resource("", "v1", "namespaces").unwrap())
+    fn over(store: &Arc<FakeStore>) -> Namespaces {
+        Namespaces::new(store.clone(), Registry::builtin().by_resource("", "v1", "namespaces").unwrap())
     }
 
     fn known() -> Vec<serde_json::Value> {
@@ -166,32 +166,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_namespace_has_to_be_there_for_every_write() {
-        let exists = |behind: &Arc<Behind>| NamespaceExists::new(over(behind));
-        map().validate(&exists(&Behind::unseen(known()))).await.unwrap();
-        let missing = map().validate(&exists(&Behind::seen(Vec::new()))).await.unwrap_err();
+    async fn writes_require_an_existing_namespace() {
+        let exists = |store: &Arc<FakeStore>| NamespaceExists::new(over(store));
+        map().validate(&exists(&FakeStore::unseen(known()))).await.unwrap();
+        let missing = map().validate(&exists(&FakeStore::seen(Vec::new()))).await.unwrap_err();
         assert_eq!((missing.code, missing.message.as_str()), (404, "namespaces \"new\" not found"));
         let namespace = Write::create("", "namespaces", json!({"metadata": {"name": "new"}}));
-        namespace.validate(&exists(&Behind::seen(Vec::new()))).await.unwrap();
+        namespace.validate(&exists(&FakeStore::seen(Vec::new()))).await.unwrap();
     }
 
     #[tokio::test]
-    async fn a_namespace_is_made_when_it_is_missing() {
-        let behind = Behind::seen(Vec::new());
-        let plugin = NamespaceAutoProvision::new(over(&behind));
+    async fn creates_a_missing_namespace() {
+        let store = FakeStore::seen(Vec::new());
+        let plugin = NamespaceAutoProvision::new(over(&store));
         map().dry().mutate(&plugin).await.unwrap();
-        assert!(behind.made().is_empty(), "a dry run makes nothing");
+        assert!(store.created().is_empty(), "a dry run creates nothing");
         map().mutate(&plugin).await.unwrap();
-        assert_eq!(behind.made(), known());
-        let behind = Behind::seen(known());
-        map().mutate(&NamespaceAutoProvision::new(over(&behind))).await.unwrap();
-        assert!(behind.made().is_empty());
+        assert_eq!(store.created(), known());
+        let store = FakeStore::seen(known());
+        map().mutate(&NamespaceAutoProvision::new(over(&store))).await.unwrap();
+        assert!(store.created().is_empty());
     }
 
     /// Upstream's `accessReviewResources` matches on the group too.
     #[tokio::test]
     async fn only_a_real_access_review_needs_no_namespace() {
-        let plugin = NamespaceLifecycle::new(over(&Behind::seen(Vec::new())));
+        let plugin = NamespaceLifecycle::new(over(&FakeStore::seen(Vec::new())));
         let review =
             Registry::builtin().by_resource("authorization.k8s.io", "v1", "localsubjectaccessreviews").unwrap();
         let mut namesake = Kind::clone(&review);

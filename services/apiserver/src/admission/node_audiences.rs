@@ -68,19 +68,19 @@ impl Audiences {
             match self.driver(pod, volume).and_then(|driver| self.wants(driver.as_deref(), audience)) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(why) => unknown.push(why),
+                Err(reason) => unknown.push(reason),
             }
         }
         if !unknown.is_empty() {
             unknown.dedup();
-            let why = if unknown.len() == 1 { unknown.remove(0) } else { format!("[{}]", unknown.join(", ")) };
-            return Err(format!("error validating audience {}: {why}", quote(audience)));
+            let reason = if unknown.len() == 1 { unknown.remove(0) } else { format!("[{}]", unknown.join(", ")) };
+            return Err(format!("error validating audience {}: {reason}", quote(audience)));
         }
-        let asked = auth::Attributes {
+        let requested = auth::Attributes {
             version: &a.kind.version,
             ..auth::Attributes::resource(VERB, &a.kind.group, audience).named(a.namespace, a.name)
         };
-        if self.authorizer.authorize(a.context, &asked).await.allowed() {
+        if self.authorizer.authorize(a.context, &requested).await.allowed() {
             return Ok(());
         }
         let user = &a.context.user.name;
@@ -132,7 +132,7 @@ fn driver_of(volume: &Value) -> Option<String> {
 mod tests {
     use super::*;
     use crate::admission::node_certificates::PodCertificates;
-    use crate::admission::testing::{Behind, authorizer, node};
+    use crate::admission::testing::{FakeStore, authorizer, node};
     use crate::admission::{Operation, Plugin as _, node_restriction::NodeRestriction};
     use crate::contract::Context;
     use serde_json::json;
@@ -145,22 +145,22 @@ mod tests {
         })
     }
 
-    async fn ask(objects: Vec<Value>, audiences: &[&str]) -> Result<(), String> {
-        let behind = Behind::seen(objects);
+    async fn admit(objects: Vec<Value>, audiences: &[&str]) -> Result<(), String> {
+        let store = FakeStore::seen(objects);
         let registry = Registry::builtin();
         let kind = |plural| registry.by_resource("", "v1", plural).unwrap();
         let drivers = registry.by_resource("storage.k8s.io", "v1", "csidrivers").unwrap();
         let (claims, volumes) = (kind("persistentvolumeclaims"), kind("persistentvolumes"));
-        let judge = Audiences::new(behind.clone(), authorizer(&behind), claims, volumes, drivers);
+        let validator = Audiences::new(store.clone(), authorizer(&store), claims, volumes, drivers);
         let (pods, nodes) = (kind("pods"), kind("nodes"));
         let certificates = PodCertificates::new(
-            behind.clone(),
-            authorizer(&behind),
+            store.clone(),
+            authorizer(&store),
             pods.clone(),
             nodes.clone(),
             kind("serviceaccounts"),
         );
-        let plugin = NodeRestriction::new(behind.clone(), pods, nodes, judge, certificates);
+        let plugin = NodeRestriction::new(store.clone(), pods, nodes, validator, certificates);
         let context = Context::new(crate::contract::RequestInfo::default(), node("n1"));
         let mut request = json!({"spec": {"audiences": audiences, "boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"}}});
         let mut attributes = Attributes {
@@ -187,27 +187,27 @@ mod tests {
     async fn a_node_gets_tokens_for_audiences_of_its_pods_volumes_only() {
         let token = |token: Value| json!([{"name": "t", "projected": {"sources": [{"serviceAccountToken": token}]}}]);
         let own = pod(token(json!({"path": "token"})));
-        assert_eq!(ask(vec![own.clone()], &[]).await, Ok(()));
-        let refused = "serviceaccounts \"sa\" is forbidden: system:node:n1 is not authorized to request tokens for audience \"vault\"";
-        assert_eq!(ask(vec![own], &["vault"]).await.unwrap_err(), refused);
+        assert_eq!(admit(vec![own.clone()], &[]).await, Ok(()));
+        let rejected = "serviceaccounts \"sa\" is forbidden: system:node:n1 is not authorized to request tokens for audience \"vault\"";
+        assert_eq!(admit(vec![own], &["vault"]).await.unwrap_err(), rejected);
         let vault = pod(token(json!({"path": "token", "audience": "vault"})));
-        assert_eq!(ask(vec![vault.clone()], &["vault"]).await, Ok(()));
-        assert!(ask(vec![vault.clone()], &[]).await.unwrap_err().ends_with("for audience \"\""));
-        let several = ask(vec![vault], &["vault", "other"]).await.unwrap_err();
+        assert_eq!(admit(vec![vault.clone()], &["vault"]).await, Ok(()));
+        assert!(admit(vec![vault.clone()], &[]).await.unwrap_err().ends_with("for audience \"\""));
+        let several = admit(vec![vault], &["vault", "other"]).await.unwrap_err();
         assert!(several.ends_with("node may only request 0 or 1 audiences"), "{several}");
     }
 
     #[tokio::test]
-    async fn what_a_driver_asks_for_counts_as_the_volumes() {
+    async fn csi_driver_audiences_are_allowed() {
         let driver = json!({
             "apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "metadata": {"name": "d"},
             "spec": {"tokenRequests": [{"audience": "vault"}]},
         });
         let inline = pod(json!([{"name": "v", "csi": {"driver": "d"}}]));
-        assert_eq!(ask(vec![inline.clone(), driver.clone()], &["vault"]).await, Ok(()));
-        let unknown = ask(vec![inline], &["vault"]).await.unwrap_err();
-        let why = "error validating audience \"vault\": csidriver.storage.k8s.io \"d\" not found";
-        assert!(unknown.ends_with(why), "{unknown}");
+        assert_eq!(admit(vec![inline.clone(), driver.clone()], &["vault"]).await, Ok(()));
+        let unknown = admit(vec![inline], &["vault"]).await.unwrap_err();
+        let reason = "error validating audience \"vault\": csidriver.storage.k8s.io \"d\" not found";
+        assert!(unknown.ends_with(reason), "{unknown}");
         let claim = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "p-v", "namespace": "ns"},
             "spec": {"volumeName": "pv"},
@@ -220,8 +220,8 @@ mod tests {
             json!({"name": "v", "persistentVolumeClaim": {"claimName": "p-v"}}),
         ] {
             let objects = vec![pod(json!([source])), claim.clone(), volume.clone(), driver.clone()];
-            assert_eq!(ask(objects.clone(), &["vault"]).await, Ok(()));
-            assert!(ask(objects, &["other"]).await.unwrap_err().contains("not authorized"));
+            assert_eq!(admit(objects.clone(), &["vault"]).await, Ok(()));
+            assert!(admit(objects, &["other"]).await.unwrap_err().contains("not authorized"));
         }
     }
 
@@ -237,7 +237,7 @@ mod tests {
             "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}],
         });
         let objects = vec![pod(json!([])), role, binding];
-        assert_eq!(ask(objects.clone(), &["registry"]).await, Ok(()));
-        assert!(ask(objects, &["vault"]).await.is_err());
+        assert_eq!(admit(objects.clone(), &["registry"]).await, Ok(()));
+        assert!(admit(objects, &["vault"]).await.is_err());
     }
 }

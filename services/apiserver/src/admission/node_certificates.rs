@@ -50,8 +50,8 @@ impl PodCertificates {
             return Err(a.forbidden(format!("unexpected subresource {}", a.subresource)));
         }
         let spec = &a.object()["spec"];
-        let asked = |key: &str| text(spec, key);
-        let of_node = asked("nodeName");
+        let requested = |key: &str| text(spec, key);
+        let of_node = requested("nodeName");
         if of_node != node {
             return Err(a.forbidden(format!(
                 "PodCertificateRequest.Spec.NodeName={}, which is not the requesting node {}",
@@ -59,18 +59,18 @@ impl PodCertificates {
                 quote(node)
             )));
         }
-        let name = format!("{}/{}", a.namespace, asked("podName"));
+        let name = format!("{}/{}", a.namespace, requested("podName"));
         let of_pod = format!("PodCertificateRequest for pod {}", quote(&name));
         // The errors below may be caused by a stale cache. They are not Forbidden errors, so that the kubelet retries.
         let known = self.read(&self.nodes, "", node)?;
-        if meta::uid(&known) != asked("nodeUID") {
-            let (uid, known) = (quote(asked("nodeUID")), quote(meta::uid(&known)));
-            let why = format!("{of_pod} names node UID {uid}, inconsistent with the running node ({known})");
-            return Err(Status::internal(why));
+        if meta::uid(&known) != requested("nodeUID") {
+            let (uid, known) = (quote(requested("nodeUID")), quote(meta::uid(&known)));
+            let reason = format!("{of_pod} names node UID {uid}, inconsistent with the running node ({known})");
+            return Err(Status::internal(reason));
         }
-        let pod = self.read(&self.pods, a.namespace, asked("podName"))?;
-        if meta::uid(&pod) != asked("podUID") {
-            let (uid, known) = (quote(asked("podUID")), quote(meta::uid(&pod)));
+        let pod = self.read(&self.pods, a.namespace, requested("podName"))?;
+        if meta::uid(&pod) != requested("podUID") {
+            let (uid, known) = (quote(requested("podUID")), quote(meta::uid(&pod)));
             return Err(Status::internal(format!(
                 "{of_pod} contains pod UID ({uid}) which differs from running pod {known}"
             )));
@@ -85,7 +85,7 @@ impl PodCertificates {
         if pod::is_mirror(&pod) {
             return Err(a.forbidden(format!("pod {} is a mirror pod", quote(&name))));
         }
-        let (account, own) = (asked("serviceAccountName"), text(&pod["spec"], "serviceAccountName"));
+        let (account, own) = (requested("serviceAccountName"), text(&pod["spec"], "serviceAccountName"));
         if account != own {
             return Err(a.forbidden(format!(
                 "{of_pod} contains serviceAccountName ({}) that differs from running pod ({})",
@@ -94,8 +94,8 @@ impl PodCertificates {
             )));
         }
         let known = self.read(&self.accounts, a.namespace, account)?;
-        if meta::uid(&known) != asked("serviceAccountUID") {
-            let (uid, known) = (quote(asked("serviceAccountUID")), quote(meta::uid(&known)));
+        if meta::uid(&known) != requested("serviceAccountUID") {
+            let (uid, known) = (quote(requested("serviceAccountUID")), quote(meta::uid(&known)));
             return Err(Status::internal(format!(
                 "{of_pod} names service account UID {uid}, which differs from the running service account ({known})"
             )));
@@ -114,17 +114,18 @@ impl PodCertificates {
         }
         // Resource names cannot contain slashes.
         let resource = signer.replace('/', ":");
-        let asked = auth::Attributes {
+        let requested = auth::Attributes {
             version: &a.kind.version,
             ..auth::Attributes::resource(VERB, &a.kind.group, &resource)
                 .named(a.namespace, text(spec, "serviceAccountName"))
         };
-        if self.authorizer.authorize(a.context, &asked).await.allowed() {
+        if self.authorizer.authorize(a.context, &requested).await.allowed() {
             return Ok(());
         }
         let name = quote(&format!("{}/{}", a.namespace, text(spec, "podName")));
-        let why = format!("pod {name} does not mount a podCertificate projected volume for signer {}", quote(signer));
-        Err(a.forbidden(why))
+        let reason =
+            format!("pod {name} does not mount a podCertificate projected volume for signer {}", quote(signer));
+        Err(a.forbidden(reason))
     }
 
     fn read(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, Status> {
@@ -142,7 +143,7 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write, authorizer, node};
+    use crate::admission::testing::{FakeStore, Write, authorizer, node};
 
     const GROUP: &str = "certificates.k8s.io";
 
@@ -159,11 +160,11 @@ mod tests {
     }
 
     /// The result for a valid request from node n1 with these changes applied.
-    async fn ask(change: &[(&str, &str)]) -> Result<(), String> {
-        let behind = Behind::seen(objects());
+    async fn admit(change: &[(&str, &str)]) -> Result<(), String> {
+        let store = FakeStore::seen(objects());
         let kind = |plural| Registry::builtin().by_resource("", "v1", plural).unwrap();
         let (pods, nodes, accounts) = (kind("pods"), kind("nodes"), kind("serviceaccounts"));
-        let judge = PodCertificates::new(behind.clone(), authorizer(&behind), pods, nodes, accounts);
+        let validator = PodCertificates::new(store.clone(), authorizer(&store), pods, nodes, accounts);
         let mut spec = json!({
             "signerName": "s.t/a", "nodeName": "n1", "nodeUID": "node-uid", "podName": "p", "podUID": "pod-uid",
             "serviceAccountName": "sa", "serviceAccountUID": "sa-uid",
@@ -173,14 +174,14 @@ mod tests {
         }
         let request = json!({"metadata": {"name": "req-1"}, "spec": spec});
         let mut write = Write::create(GROUP, "podcertificaterequests", request).by(node("n1"));
-        judge.check("n1", &write.attributes()).await.map_err(|status| status.message)
+        validator.check("n1", &write.attributes()).await.map_err(|status| status.message)
     }
 
     /// The rules and messages are those of `admitPodCertificateRequest` in Kubernetes 1.37.
     #[tokio::test]
-    async fn a_node_asks_for_its_own_pods_as_they_are() {
-        assert_eq!(ask(&[]).await, Ok(()));
-        for (change, why) in [
+    async fn node_may_request_certificates_only_for_its_pods() {
+        assert_eq!(admit(&[]).await, Ok(()));
+        for (change, reason) in [
             (("nodeName", "n2"), "PodCertificateRequest.Spec.NodeName=\"n2\", which is not the requesting node \"n1\""),
             (("nodeUID", "x"), "names node UID \"x\", inconsistent with the running node (\"node-uid\")"),
             (("podUID", "x"), "contains pod UID (\"x\") which differs from running pod \"pod-uid\""),
@@ -194,8 +195,8 @@ mod tests {
                 "pod \"new/p\" does not mount a podCertificate projected volume for signer \"s.t/b\"",
             ),
         ] {
-            let said = ask(&[change]).await.unwrap_err();
-            assert!(said.ends_with(why), "{said}");
+            let message = admit(&[change]).await.unwrap_err();
+            assert!(message.ends_with(reason), "{message}");
         }
     }
 }

@@ -51,7 +51,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn labels_of_kubernetes_are_not_the_kubelets() {
+    fn kubelet_may_not_set_reserved_labels() {
         for allowed in [
             "kubernetes.io/hostname",
             "node.kubernetes.io/anything",

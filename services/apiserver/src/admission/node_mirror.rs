@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn static_pods_refer_to_nothing() {
+    fn mirror_pods_may_not_reference_api_objects() {
         let projected = |source: Value| json!({"name": "v", "projected": {"sources": [{"downwardAPI": {}}, source]}});
         for (volume, expected) in [
             (json!({"hostPath": {"path": "/"}}), Ok(None)),

@@ -135,7 +135,7 @@ impl NodeRestriction {
         match references(&pod["spec"]) {
             Ok(None) => Ok(()),
             Ok(Some(what)) => Err(a.forbidden(format!("node {me} can not create pods that reference {what}"))),
-            Err(why) => Err(a.forbidden(format!("error checking mirror pod for API references: {why}"))),
+            Err(reason) => Err(a.forbidden(format!("error checking mirror pod for API references: {reason}"))),
         }
     }
 
@@ -162,7 +162,7 @@ impl NodeRestriction {
             )));
         }
         own(&pod, node, || a.forbidden("node requested token bound to a pod scheduled on a different node"))?;
-        self.audiences.check(&pod, a).await.map_err(|why| a.forbidden(why))
+        self.audiences.check(&pod, a).await.map_err(|reason| a.forbidden(reason))
     }
 }
 
@@ -193,8 +193,8 @@ impl Plugin for NodeRestriction {
     }
 }
 
-fn own(pod: &Value, node: &str, refuse: impl FnOnce() -> Status) -> Result<(), Status> {
-    if text(&pod["spec"], "nodeName") == node { Ok(()) } else { Err(refuse()) }
+fn own(pod: &Value, node: &str, reject: impl FnOnce() -> Status) -> Result<(), Status> {
+    if text(&pod["spec"], "nodeName") == node { Ok(()) } else { Err(reject()) }
 }
 
 /// A kubelet may not request a certificate for another node.
@@ -203,7 +203,7 @@ fn signing_request(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
         return Ok(());
     }
     let names = subject(a.object(), &OID_X509_COMMON_NAME);
-    let names = names.map_err(|why| a.forbidden(format!("unable to parse csr: {why}")))?;
+    let names = names.map_err(|reason| a.forbidden(format!("unable to parse csr: {reason}")))?;
     let own = format!("{NODE_PREFIX}{node}");
     // Require exactly one CN, because parsers disagree on which of several counts.
     if names == [own.as_str()] { Ok(()) } else { Err(a.forbidden(format!("can only create a node CSR with CN={own}"))) }
@@ -230,8 +230,8 @@ fn own_node(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
         Operation::Update => {
             let old = a.old.unwrap_or(&Value::Null);
             if !source.is_null() && *source != old["spec"]["configSource"] {
-                let why = format!("node {me} is not allowed to update configSource to a new non-nil configSource");
-                return Err(a.forbidden(why));
+                let reason = format!("node {me} is not allowed to update configSource to a new non-nil configSource");
+                return Err(a.forbidden(reason));
             }
             if old["spec"]["taints"] != new["spec"]["taints"] {
                 return Err(a.forbidden(format!("node {me} is not allowed to modify taints")));

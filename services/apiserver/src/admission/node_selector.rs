@@ -41,17 +41,18 @@ impl PodNodeSelector {
         parse(own.or(self.cluster.get(DEFAULT).map(String::as_str)).unwrap_or_default()).map_err(unclassified)
     }
 
-    fn judge(&self, attributes: &Attributes<'_>, wanted: &Labels) -> Result<(), Status> {
-        let refused =
-            |why: &str| Status::forbidden(&attributes.kind.group_resource(), meta::name(attributes.object()), why);
+    fn check_allowed(&self, attributes: &Attributes<'_>, wanted: &Labels) -> Result<(), Status> {
+        let rejected = |reason: &str| {
+            Status::forbidden(&attributes.kind.group_resource(), meta::name(attributes.object()), reason)
+        };
         let chosen = selector(attributes.object());
         if chosen.iter().any(|(key, value)| wanted.get(key).is_some_and(|wanted| wanted != value)) {
-            return Err(refused("pod node label selector conflicts with its namespace node label selector"));
+            return Err(rejected("pod node label selector conflicts with its namespace node label selector"));
         }
         let allowed = self.cluster.get(attributes.namespace).map(String::as_str).unwrap_or_default();
         let allowed = parse(allowed).map_err(unclassified)?;
         if !allowed.is_empty() && chosen.iter().any(|(key, value)| allowed.get(key) != Some(value)) {
-            return Err(refused("pod node label selector labels conflict with its namespace whitelist"));
+            return Err(rejected("pod node label selector labels conflict with its namespace whitelist"));
         }
         Ok(())
     }
@@ -105,7 +106,7 @@ impl Plugin for PodNodeSelector {
             return Ok(());
         }
         let wanted = self.wanted(attributes.namespace).await?;
-        self.judge(attributes, &wanted)?;
+        self.check_allowed(attributes, &wanted)?;
         let mut merged = wanted.clone();
         merged.extend(selector(attributes.object()));
         if let Some(pod) = attributes.object.as_deref_mut()
@@ -113,14 +114,14 @@ impl Plugin for PodNodeSelector {
         {
             pod["spec"]["nodeSelector"] = json!(merged);
         }
-        self.judge(attributes, &wanted)
+        self.check_allowed(attributes, &wanted)
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         if !applies(attributes) {
             return Ok(());
         }
-        self.judge(attributes, &self.wanted(attributes.namespace).await?)
+        self.check_allowed(attributes, &self.wanted(attributes.namespace).await?)
     }
 }
 
@@ -129,7 +130,7 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
     /// A Pod's selector after admission, given the namespace's selector and the cluster configuration.
     async fn admitted(own: Option<&str>, cluster: Value, chosen: Value) -> Result<Value, Status> {
@@ -138,16 +139,16 @@ mod tests {
             meta::set_annotation(&mut namespace, ANNOTATION, own);
         }
         let kind = Registry::builtin().by_resource("", "v1", "namespaces").unwrap();
-        let mut plugin = PodNodeSelector::new(Namespaces::new(Behind::unseen(vec![namespace]), kind));
+        let mut plugin = PodNodeSelector::new(Namespaces::new(FakeStore::unseen(vec![namespace]), kind));
         plugin.configure(Some(json!({CONFIGURATION: cluster}))).unwrap();
         let pod = json!({"metadata": {"name": "p"}, "spec": {"nodeSelector": chosen}});
-        let mut made = Write::create("", "pods", pod).mutate(&plugin).await?;
-        Ok(made["spec"]["nodeSelector"].take())
+        let mut created = Write::create("", "pods", pod).mutate(&plugin).await?;
+        Ok(created["spec"]["nodeSelector"].take())
     }
 
     /// As in upstream's own test.
     #[tokio::test]
-    async fn a_pod_selects_what_its_namespace_does() {
+    async fn pod_gets_the_namespace_node_selector() {
         let infra = "infra=false";
         let default = json!({DEFAULT: infra});
         for (own, cluster, chosen, merged) in [
@@ -165,15 +166,15 @@ mod tests {
         ] {
             assert_eq!(admitted(own, cluster, chosen).await.unwrap(), merged, "{own:?}");
         }
-        for (own, cluster, chosen, why) in [
+        for (own, cluster, chosen, reason) in [
             (Some(infra), json!({}), json!({"infra": "true"}), "conflicts with its namespace node label selector"),
             (None, default, json!({"infra": "true"}), "conflicts with its namespace node label selector"),
             (Some(infra), json!({"new": "env=test"}), json!({}), "labels conflict with its namespace whitelist"),
         ] {
-            let refused = admitted(own, cluster, chosen).await.unwrap_err();
+            let rejected = admitted(own, cluster, chosen).await.unwrap_err();
             assert_eq!(
-                (refused.code, refused.message),
-                (403, format!("pods \"p\" is forbidden: pod node label selector {why}"))
+                (rejected.code, rejected.message),
+                (403, format!("pods \"p\" is forbidden: pod node label selector {reason}"))
             );
         }
     }

@@ -33,8 +33,8 @@ impl OwnerReferencesPermissionEnforcement {
     }
 
     /// The reason for the denial, if the caller is not authorized.
-    async fn refusal(&self, attributes: &Attributes<'_>, question: &auth::Attributes<'_>) -> Option<String> {
-        let decision = self.authorizer.authorize(attributes.context, question).await;
+    async fn rejection(&self, attributes: &Attributes<'_>, access: &auth::Attributes<'_>) -> Option<String> {
+        let decision = self.authorizer.authorize(attributes.context, access).await;
         // Upstream prints the error after the reason, even if it is nil.
         let error = decision.error.as_deref().unwrap_or("<nil>");
         (!decision.allowed()).then(|| format!("{}, {error}", decision.reason))
@@ -52,10 +52,10 @@ impl OwnerReferencesPermissionEnforcement {
             ));
         };
         let namespace = if kind.namespaced { attributes.namespace } else { "" };
-        let question = finalizers(&kind.group, &kind.version, &kind.plural).named(namespace, owner.name);
-        match self.refusal(attributes, &question).await {
-            Some(why) => Err(format!(
-                "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: {why}"
+        let access = finalizers(&kind.group, &kind.version, &kind.plural).named(namespace, owner.name);
+        match self.rejection(attributes, &access).await {
+            Some(reason) => Err(format!(
+                "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: {reason}"
             )),
             None => Ok(()),
         }
@@ -63,8 +63,8 @@ impl OwnerReferencesPermissionEnforcement {
 }
 
 fn finalizers<'a>(group: &'a str, version: &'a str, resource: &'a str) -> auth::Attributes<'a> {
-    let question = auth::Attributes::resource("update", group, resource);
-    auth::Attributes { version, subresource: "finalizers", ..question }
+    let access = auth::Attributes::resource("update", group, resource);
+    auth::Attributes { version, subresource: "finalizers", ..access }
 }
 
 fn owners(object: &Value) -> &[Value] {
@@ -93,25 +93,25 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
         }
         if attributes.operation == Operation::Update {
             let kind = attributes.kind;
-            let question = auth::Attributes {
+            let access = auth::Attributes {
                 version: &kind.version,
                 subresource: attributes.subresource,
                 ..auth::Attributes::resource("delete", &kind.group, &kind.plural)
             };
-            let question = question.named(attributes.namespace, attributes.name);
-            if let Some(why) = self.refusal(attributes, &question).await {
-                let why = format!("cannot set an ownerRef on a resource you can't delete: {why}");
-                return Err(attributes.forbidden(why));
+            let access = access.named(attributes.namespace, attributes.name);
+            if let Some(reason) = self.rejection(attributes, &access).await {
+                let reason = format!("cannot set an ownerRef on a resource you can't delete: {reason}");
+                return Err(attributes.forbidden(reason));
             }
         }
         let blocked: Vec<OwnerReference<'_>> = blocked(new, old).collect();
         // Most controllers that create owned objects have this permission for all owners.
         let all = finalizers("*", "*", "*").named("", "*");
-        if blocked.is_empty() || self.refusal(attributes, &all).await.is_none() {
+        if blocked.is_empty() || self.rejection(attributes, &all).await.is_none() {
             return Ok(());
         }
         for owner in &blocked {
-            self.check_owner(attributes, owner).await.map_err(|why| attributes.forbidden(why))?;
+            self.check_owner(attributes, owner).await.map_err(|reason| attributes.forbidden(reason))?;
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admission::testing::{self, Behind, Write};
+    use crate::admission::testing::{self, FakeStore, Write};
     use crate::contract::UserInfo;
 
     /// A plugin for which alice has these rules in the namespace `new`.
@@ -139,7 +139,7 @@ mod tests {
             "roleRef": {"apiGroup": group, "kind": "Role", "name": "r"},
             "subjects": [subject],
         });
-        let authorizer = testing::authorizer(&Behind::seen(vec![role, binding]));
+        let authorizer = testing::authorizer(&FakeStore::seen(vec![role, binding]));
         OwnerReferencesPermissionEnforcement::new(authorizer, Arc::new(|| Arc::new(Registry::builtin().clone())))
     }
 
@@ -151,42 +151,42 @@ mod tests {
         json!({"apiVersion": "apps/v1", "kind": kind, "name": "o", "uid": "u", "blockOwnerDeletion": blocks})
     }
 
-    async fn judge(rules: Value, write: Write) -> Result<(), String> {
-        let judged = write.by(UserInfo::new("alice", &[])).validate(&plugin(&rules)).await;
-        judged.map_err(|status| status.message)
+    async fn decider(rules: Value, write: Write) -> Result<(), String> {
+        let result = write.by(UserInfo::new("alice", &[])).validate(&plugin(&rules)).await;
+        result.map_err(|status| status.message)
     }
 
     #[tokio::test]
-    async fn who_changes_owners_could_delete_the_object() {
+    async fn changing_owners_requires_delete_permission() {
         let change = |from: Value, to: Value| Write::update("", "pods", pod(from), pod(to));
         let first = || json!([owner("ReplicaSet", false)]);
         assert_eq!(
-            judge(json!([]), Write::create("", "pods", pod(first()))).await,
+            decider(json!([]), Write::create("", "pods", pod(first()))).await,
             Ok(()),
-            "of a new object anyone may say it"
+            "any user may set owners on create"
         );
-        assert_eq!(judge(json!([]), change(first(), first())).await, Ok(()));
-        let refused = judge(json!([]), change(json!([]), first())).await.unwrap_err();
-        let why = "pods \"p\" is forbidden: cannot set an ownerRef on a resource you can't delete: , <nil>";
-        assert_eq!(refused, why);
+        assert_eq!(decider(json!([]), change(first(), first())).await, Ok(()));
+        let rejected = decider(json!([]), change(json!([]), first())).await.unwrap_err();
+        let reason = "pods \"p\" is forbidden: cannot set an ownerRef on a resource you can't delete: , <nil>";
+        assert_eq!(rejected, reason);
         let deleter = json!([{"apiGroups": [""], "resources": ["pods"], "verbs": ["delete"]}]);
-        assert_eq!(judge(deleter, change(json!([]), first())).await, Ok(()));
+        assert_eq!(decider(deleter, change(json!([]), first())).await, Ok(()));
     }
 
     #[tokio::test]
-    async fn who_holds_up_an_owner_may_set_its_finalizers() {
+    async fn block_owner_deletion_requires_finalizer_permission() {
         let create = |kind: &str| Write::create("", "pods", pod(json!([owner(kind, true)])));
-        let refused = judge(json!([]), create("ReplicaSet")).await.unwrap_err();
-        let why = "pods \"p\" is forbidden: cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't \
+        let rejected = decider(json!([]), create("ReplicaSet")).await.unwrap_err();
+        let reason = "pods \"p\" is forbidden: cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't \
                    set finalizers on: , <nil>";
-        assert_eq!(refused, why);
-        let refused = judge(json!([]), create("Thing")).await.unwrap_err();
-        assert!(refused.ends_with("Kind Thing: no matches for kind \"Thing\" in version \"apps/v1\""), "{refused}");
+        assert_eq!(rejected, reason);
+        let rejected = decider(json!([]), create("Thing")).await.unwrap_err();
+        assert!(rejected.ends_with("Kind Thing: no matches for kind \"Thing\" in version \"apps/v1\""), "{rejected}");
         let rule = json!([{"apiGroups": ["apps"], "resources": ["replicasets/finalizers"], "verbs": ["update"]}]);
-        assert_eq!(judge(rule, create("ReplicaSet")).await, Ok(()));
+        assert_eq!(decider(rule, create("ReplicaSet")).await, Ok(()));
         let deleter = json!([{"apiGroups": [""], "resources": ["pods"], "verbs": ["delete"]}]);
         let blocks = |blocks: bool| pod(json!([owner("ReplicaSet", blocks)]));
-        assert!(judge(deleter.clone(), Write::update("", "pods", blocks(false), blocks(true))).await.is_err());
-        assert_eq!(judge(deleter, Write::update("", "pods", blocks(true), blocks(false))).await, Ok(()));
+        assert!(decider(deleter.clone(), Write::update("", "pods", blocks(false), blocks(true))).await.is_err());
+        assert_eq!(decider(deleter, Write::update("", "pods", blocks(true), blocks(false))).await, Ok(()));
     }
 }

@@ -44,13 +44,13 @@ mod tests {
     use crate::admission::testing::Write;
 
     #[tokio::test]
-    async fn a_new_group_is_held_once() {
+    async fn adds_the_finalizer_once() {
         let like = Registry::builtin().by_resource(GROUP, "v1", "priorityclasses").unwrap();
         let kind = Arc::new(Kind { plural: "podgroups".into(), kind: "PodGroup".into(), ..Kind::clone(&like) });
         for finalizers in [json!([]), json!([FINALIZER])] {
             let group = json!({"metadata": {"name": "g", "finalizers": finalizers}});
-            let made = Write::of(kind.clone(), group).mutate(&PodGroupProtection).await.unwrap();
-            assert_eq!(made["metadata"]["finalizers"], json!([FINALIZER]));
+            let created = Write::of(kind.clone(), group).mutate(&PodGroupProtection).await.unwrap();
+            assert_eq!(created["metadata"]["finalizers"], json!([FINALIZER]));
         }
     }
 }

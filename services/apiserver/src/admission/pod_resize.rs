@@ -57,8 +57,8 @@ impl Plugin for PodResizeValidator {
         let Some(node) = node_of_change(attributes, &*self.objects, &self.nodes)? else { return Ok(()) };
         if let Some(system) = node.label(OS).filter(|system| *system != "linux") {
             let (node, system) = (quote(&node.name), quote(system));
-            let why = format!("pod resize is only supported on linux nodes, node {node} is {system}");
-            return Err(attributes.forbidden(why).with_cause("UnsupportedPlatform", "", ""));
+            let reason = format!("pod resize is only supported on linux nodes, node {node} is {system}");
+            return Err(attributes.forbidden(reason).with_cause("UnsupportedPlatform", "", ""));
         }
         let has = resources::read(&node.value()["status"]["allocatable"]);
         let wants = resources::of_pod_with_overhead(&attributes.object()["spec"], "requests");
@@ -67,12 +67,12 @@ impl Plugin for PodResizeValidator {
             (*wanted > had).then(|| format!("{name}, requested: {}, allocatable: {}", amount(wanted), amount(&had)))
         };
         let cpu = too_much("cpu", Quantity::milli_value);
-        let why: Vec<String> = cpu.into_iter().chain(too_much("memory", Quantity::value)).collect();
-        if why.is_empty() {
+        let reason: Vec<String> = cpu.into_iter().chain(too_much("memory", Quantity::value)).collect();
+        if reason.is_empty() {
             return Ok(());
         }
-        let why = format!("node didn't have enough allocatable resources: {}", why.join("; "));
-        Err(attributes.forbidden(why).with_cause("NodeCapacity", "", ""))
+        let reason = format!("node didn't have enough allocatable resources: {}", reason.join("; "));
+        Err(attributes.forbidden(reason).with_cause("NodeCapacity", "", ""))
     }
 }
 
@@ -82,14 +82,14 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
     async fn resize(system: &str, node: &str, cpu: &str, memory: &str) -> Result<(), Status> {
         let metadata = json!({"name": "n", "labels": {OS: system}});
         let status = json!({"allocatable": {"cpu": "2", "memory": "1Gi"}});
         let known = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status});
         let nodes = Registry::builtin().by_resource("", "v1", "nodes").unwrap();
-        let plugin = PodResizeValidator::new(Behind::seen(vec![known]), nodes);
+        let plugin = PodResizeValidator::new(FakeStore::seen(vec![known]), nodes);
         let pod = |generation: i64, requests: Value| {
             let container = json!({"name": "c", "resources": {"requests": requests}});
             json!({"metadata": {"name": "p", "generation": generation}, "spec": {"nodeName": node, "containers": [container]}})
@@ -99,21 +99,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_has_to_have_the_room() {
+    async fn resize_must_fit_the_node() {
         resize("linux", "n", "2", "1Gi").await.unwrap();
         resize("linux", "", "9", "9Gi").await.unwrap();
-        let refused = resize("linux", "n", "2500m", "2Gi").await.unwrap_err();
-        let why = "pods \"p\" is forbidden: node didn't have enough allocatable resources: cpu, requested: 2500, allocatable: \
+        let rejected = resize("linux", "n", "2500m", "2Gi").await.unwrap_err();
+        let reason = "pods \"p\" is forbidden: node didn't have enough allocatable resources: cpu, requested: 2500, allocatable: \
                    2000; memory, requested: 2147483648, allocatable: 1073741824";
-        assert_eq!((refused.code, refused.message.as_str()), (403, why));
-        assert!(refused.has_cause("NodeCapacity"));
+        assert_eq!((rejected.code, rejected.message.as_str()), (403, reason));
+        assert!(rejected.has_cause("NodeCapacity"));
         assert_eq!(
             resize("linux", "m", "1", "1").await.unwrap_err().message,
             "pods \"p\" is forbidden: node \"m\" not found"
         );
-        let refused = resize("windows", "n", "2", "1Gi").await.unwrap_err();
-        let why = "pods \"p\" is forbidden: pod resize is only supported on linux nodes, node \"n\" is \"windows\"";
-        assert_eq!(refused.message, why);
-        assert!(refused.has_cause("UnsupportedPlatform"));
+        let rejected = resize("windows", "n", "2", "1Gi").await.unwrap_err();
+        let reason = "pods \"p\" is forbidden: pod resize is only supported on linux nodes, node \"n\" is \"windows\"";
+        assert_eq!(rejected.message, reason);
+        assert!(rejected.has_cause("UnsupportedPlatform"));
     }
 }

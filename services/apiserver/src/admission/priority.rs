@@ -48,24 +48,25 @@ impl Priority {
 
     async fn create(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         let spec = &attributes.object()["spec"];
-        let asked = text(spec, "priorityClassName").to_owned();
-        let class = if asked.is_empty() { self.default_class() } else { Some(self.class(attributes, &asked).await?) };
+        let requested = text(spec, "priorityClassName").to_owned();
+        let class =
+            if requested.is_empty() { self.default_class() } else { Some(self.class(attributes, &requested).await?) };
         let class = class.unwrap_or_default();
         let priority = class["value"].as_i64().unwrap_or(0);
         let policy = class["preemptionPolicy"].as_str().unwrap_or("PreemptLowerPriority").to_owned();
-        if let Some(given) = spec["priority"].as_i64()
-            && given != priority
+        if let Some(activation) = spec["priority"].as_i64()
+            && activation != priority
         {
             return Err(attributes.forbidden(format!(
-                "the integer value of priority ({given}) must not be provided in pod spec; \
+                "the integer value of priority ({activation}) must not be provided in pod spec; \
                  priority admission controller computed {priority} from the given PriorityClass name"
             )));
         }
-        if let Some(given) = spec["preemptionPolicy"].as_str()
-            && given != policy
+        if let Some(activation) = spec["preemptionPolicy"].as_str()
+            && activation != policy
         {
             return Err(attributes.forbidden(format!(
-                "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; \
+                "the string value of PreemptionPolicy ({activation}) must not be provided in pod spec; \
                  priority admission controller computed {policy} from the given PriorityClass name"
             )));
         }
@@ -111,8 +112,8 @@ impl Plugin for Priority {
         let Some(default) = self.default_class() else { return Ok(()) };
         let name = meta::name(&default);
         if attributes.operation == Operation::Create || name != meta::name(attributes.object()) {
-            let why = format!("PriorityClass {name} is already marked as default. Only one default can exist");
-            return Err(attributes.forbidden(why));
+            let reason = format!("PriorityClass {name} is already marked as default. Only one default can exist");
+            return Err(attributes.forbidden(reason));
         }
         Ok(())
     }

@@ -27,18 +27,19 @@ impl Plugin for NoPrivileged {
             return Ok(());
         }
         let kind = attributes.kind;
-        let (Some(object), Some(way)) = (attributes.object.as_deref(), pod::way(&kind.group, &kind.plural)) else {
+        let (Some(object), Some(pod_path)) = (attributes.object.as_deref(), pod::pod_path(&kind.group, &kind.plural))
+        else {
             return Ok(());
         };
-        let errors = privileged(object, way);
+        let errors = privileged(object, pod_path);
         if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&kind.gvk(), meta::name(object), errors)) }
     }
 }
 
 /// Errors for the privileged containers of the Pod at this field path.
-fn privileged(object: &Value, way: &[&'static str]) -> ErrorList {
+fn privileged(object: &Value, pod_path: &[&'static str]) -> ErrorList {
     let (mut spec, mut path) = (object, None::<Path>);
-    for step in way.iter().chain(&["spec"]) {
+    for step in pod_path.iter().chain(&["spec"]) {
         spec = &spec[*step];
         path = Some(path.map_or_else(|| Path::new(step), |path| path.child(step)));
     }
@@ -61,21 +62,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn privileged_containers_are_found_wherever_they_are() {
+    fn finds_privileged_containers_in_all_workloads() {
         let bad = json!({"securityContext": {"privileged": true}});
         let good = json!({"securityContext": {"privileged": false}});
         let spec = json!({"initContainers": [bad], "containers": [good, bad, {}]});
         let cron = json!({"spec": {"jobTemplate": {"spec": {"template": {"spec": spec}}}}});
-        let errors = privileged(&cron, pod::way("batch", "cronjobs").unwrap());
-        let told: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let errors = privileged(&cron, pod::pod_path("batch", "cronjobs").unwrap());
+        let reported: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let at = "spec.jobTemplate.spec.template.spec";
         assert_eq!(
-            told,
+            reported,
             [
                 format!("{at}.initContainers[0].securityContext.privileged: Forbidden: disallowed by cluster policy"),
                 format!("{at}.containers[1].securityContext.privileged: Forbidden: disallowed by cluster policy"),
             ]
         );
-        assert!(privileged(&json!({"spec": {"containers": [good]}}), pod::way("", "pods").unwrap()).is_empty());
+        assert!(privileged(&json!({"spec": {"containers": [good]}}), pod::pod_path("", "pods").unwrap()).is_empty());
     }
 }

@@ -64,19 +64,19 @@ impl Plugin for AlwaysPullImages {
         }
         let (spec, path) = (&attributes.object()["spec"], Path::new("spec"));
         let mut errors = Vec::new();
-        let mut judge = |found: &str, at: Path| {
+        let mut validate = |found: &str, at: Path| {
             if found != ALWAYS {
                 errors.push(attributes.forbidden(field::not_supported(&at, found, [ALWAYS])).message);
             }
         };
         for list in CONTAINERS {
             for (index, container) in items(&spec[list]).enumerate() {
-                judge(text(container, "imagePullPolicy"), path.child(list).index(index).child("imagePullPolicy"));
+                validate(text(container, "imagePullPolicy"), path.child(list).index(index).child("imagePullPolicy"));
             }
         }
         for (index, volume) in items(&spec["volumes"]).enumerate().filter(|(_, volume)| volume["image"].is_object()) {
             let at = path.child("volumes").index(index).child("image").child("pullPolicy");
-            judge(text(&volume["image"], "pullPolicy"), at);
+            validate(text(&volume["image"], "pullPolicy"), at);
         }
         if errors.is_empty() { Ok(()) } else { Err(unclassified(field::aggregate(&errors))) }
     }
@@ -97,8 +97,8 @@ mod tests {
 
     #[tokio::test]
     async fn new_images_are_pulled() {
-        let made = Write::create("", "pods", pod("i", "Never")).mutate(&AlwaysPullImages).await.unwrap();
-        assert_eq!(made, pod("i", ALWAYS));
+        let created = Write::create("", "pods", pod("i", "Never")).mutate(&AlwaysPullImages).await.unwrap();
+        assert_eq!(created, pod("i", ALWAYS));
         let write = Write::update("", "pods", pod("i", "Never"), pod("i", "Never"));
         assert_eq!(write.mutate(&AlwaysPullImages).await.unwrap(), pod("i", "Never"), "no image is new");
         let write = Write::update("", "pods", pod("old", "Never"), pod("i", "Never"));
@@ -106,16 +106,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_set_back_is_refused() {
+    async fn rejects_a_reverted_pull_policy() {
         let mut one = pod("i", ALWAYS);
         Write::create("", "pods", one.clone()).validate(&AlwaysPullImages).await.unwrap();
         one["spec"]["containers"][0]["imagePullPolicy"] = json!("IfNotPresent");
-        let refused = Write::create("", "pods", one).validate(&AlwaysPullImages).await.unwrap_err();
-        let why = "pods \"p\" is forbidden: spec.containers[0].imagePullPolicy: Unsupported value: \"IfNotPresent\": \
+        let rejected = Write::create("", "pods", one).validate(&AlwaysPullImages).await.unwrap_err();
+        let reason = "pods \"p\" is forbidden: spec.containers[0].imagePullPolicy: Unsupported value: \"IfNotPresent\": \
                    supported values: \"Always\"";
-        assert_eq!((refused.code, refused.message.as_str()), (500, why));
-        let refused = Write::create("", "pods", pod("i", "Never")).validate(&AlwaysPullImages).await.unwrap_err();
-        assert!(refused.message.starts_with("[pods \"p\" is forbidden: spec.initContainers[0]"), "{refused:?}");
-        assert!(refused.message.contains("spec.volumes[0].image.pullPolicy: Unsupported value: \"Never\""));
+        assert_eq!((rejected.code, rejected.message.as_str()), (500, reason));
+        let rejected = Write::create("", "pods", pod("i", "Never")).validate(&AlwaysPullImages).await.unwrap_err();
+        assert!(rejected.message.starts_with("[pods \"p\" is forbidden: spec.initContainers[0]"), "{rejected:?}");
+        assert!(rejected.message.contains("spec.volumes[0].image.pullPolicy: Unsupported value: \"Never\""));
     }
 }

@@ -106,7 +106,7 @@ impl ResourceQuota {
         evaluator: &Evaluator,
         quota: &'a Value,
     ) -> Result<Option<Charge<'a>>, Status> {
-        let (object, around) = (attributes.object(), UsageContext { plugin: self, now: attributes.context.now });
+        let (object, usage) = (attributes.object(), UsageContext { plugin: self, now: attributes.context.now });
         let hard = resources::read(&quota["status"]["hard"]);
         let watched: Vec<&str> = hard.keys().map(String::as_str).filter(|limit| evaluator.looks_at(limit)).collect();
         if watched.is_empty() || !evaluator.is_in_scope(quota, object) {
@@ -121,10 +121,10 @@ impl ResourceQuota {
             let names = watched.join(",");
             return Err(attributes.forbidden(format!("status unknown for quota: {name}, resources: {names}")));
         }
-        let mut cost = evaluator.cost(object, &around);
+        let mut cost = evaluator.cost(object, &usage);
         cost.retain(|limit, _| hard.contains_key(limit));
         if let Some(old) = attributes.old.filter(|old| evaluator.is_in_scope(quota, old)) {
-            for (limit, before) in evaluator.cost(old, &around) {
+            for (limit, before) in evaluator.cost(old, &usage) {
                 if let Some(now) = cost.get_mut(&limit) {
                     *now = now.sub(&before);
                 }
@@ -146,9 +146,9 @@ impl ResourceQuota {
         if self.limited.is_empty() {
             return Ok(());
         }
-        let around = UsageContext { plugin: self, now: attributes.context.now };
-        let cost = evaluator.cost(attributes.object(), &around);
-        let before = attributes.old.map(|old| evaluator.cost(old, &around)).unwrap_or_default();
+        let usage = UsageContext { plugin: self, now: attributes.context.now };
+        let cost = evaluator.cost(attributes.object(), &usage);
+        let before = attributes.old.map(|old| evaluator.cost(old, &usage)).unwrap_or_default();
         let has_grown = |(limit, amount): (&String, &Quantity)| {
             let more = before.get(limit).map_or_else(|| amount.clone(), |before| amount.sub(before));
             !more.is_zero() && !more.is_negative()
@@ -172,14 +172,14 @@ impl ResourceQuota {
             return Ok(used);
         }
         let show = |amounts: &Resources| {
-            let shown =
+            let rendered =
                 exceeded.iter().map(|name| format!("{name}={}", amounts.get(*name).unwrap_or(&Quantity::zero())));
-            shown.collect::<Vec<_>>().join(",")
+            rendered.collect::<Vec<_>>().join(",")
         };
-        let (asked, had, limited) = (show(cost), show(&before), show(&hard));
+        let (requested, had, limited) = (show(cost), show(&before), show(&hard));
         let name = meta::name(quota);
         Err(attributes
-            .forbidden(format!("exceeded quota: {name}, requested: {asked}, used: {had}, limited: {limited}")))
+            .forbidden(format!("exceeded quota: {name}, requested: {requested}, used: {had}, limited: {limited}")))
     }
 }
 
@@ -236,53 +236,53 @@ impl Plugin for ResourceQuota {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admission::testing::{Behind, validate_pod};
+    use crate::admission::testing::{FakeStore, validate_pod};
     use serde_json::json;
 
-    fn plugin(behind: Arc<Behind>) -> ResourceQuota {
+    fn plugin(store: Arc<FakeStore>) -> ResourceQuota {
         let kind = |group: &str, plural| trireme_kinds::Registry::builtin().by_resource(group, "v1", plural).unwrap();
         let (quotas, pods) = (kind("", "resourcequotas"), kind("", "pods"));
-        ResourceQuota::new(behind, quotas, pods, kind("resource.k8s.io", "deviceclasses"))
+        ResourceQuota::new(store, quotas, pods, kind("resource.k8s.io", "deviceclasses"))
     }
 
     /// The cases of upstream's `LimitedResources` tests, all with no quota left.
     #[tokio::test]
-    async fn what_is_limited_needs_a_quota_that_covers_it() {
-        let judge = async |limited: Value, spec: Value, priority: &str| {
+    async fn limited_resources_need_a_covering_quota() {
+        let validate = async |limited: Value, spec: Value, priority: &str| {
             let quota = json!({
                 "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "new"}, "spec": spec,
                 "status": {"hard": {"memory": "10Gi"}, "used": {"memory": "10Gi"}},
             });
-            let mut plugin = plugin(Behind::seen(vec![quota]));
+            let mut plugin = plugin(FakeStore::seen(vec![quota]));
             let (version, kind) = ("apiserver.config.k8s.io/v1", "ResourceQuotaConfiguration");
             let limited = json!({"apiVersion": version, "kind": kind, "limitedResources": limited});
             plugin.configure(Some(limited)).unwrap();
             let container = json!({"name": "c", "resources": {"requests": {"cpu": "3", "memory": "2Gi"}}});
             let spec = json!({"priorityClassName": priority, "containers": [container]});
-            let refused = validate_pod(&plugin, json!({"metadata": {"name": "p"}, "spec": spec})).await.unwrap_err();
-            (refused.code, refused.message)
+            let rejected = validate_pod(&plugin, json!({"metadata": {"name": "p"}, "spec": spec})).await.unwrap_err();
+            (rejected.code, rejected.message)
         };
-        let forbidden = |why: &str| (403, format!("pods \"p\" is forbidden: {why}"));
+        let forbidden = |reason: &str| (403, format!("pods \"p\" is forbidden: {reason}"));
         let exceeded =
             || forbidden("exceeded quota: q, requested: memory=2Gi, used: memory=10Gi, limited: memory=10Gi");
         let cpu = json!([{"resource": "pods", "matchContains": ["cpu"]}]);
         assert_eq!(
-            judge(cpu, json!({}), "").await,
+            validate(cpu, json!({}), "").await,
             forbidden("insufficient quota to consume: cpu,requests.cpu"),
             "it covers memory alone"
         );
         let other = json!([{"resource": "services", "matchContains": ["services"]}]);
-        assert_eq!(judge(other, json!({}), "").await, exceeded());
+        assert_eq!(validate(other, json!({}), "").await, exceeded());
         let exists = |name: &str| json!({"scopeName": name, "operator": "Exists"});
         let scoped = || json!([{"resource": "pods", "matchScopes": [exists("PriorityClass")]}]);
         let missing = "insufficient quota to match these scopes: [{PriorityClass Exists []}]";
-        assert_eq!(judge(scoped(), json!({}), "high").await, (500, missing.to_owned()));
-        assert_eq!(judge(scoped(), json!({}), "").await, exceeded());
+        assert_eq!(validate(scoped(), json!({}), "high").await, (500, missing.to_owned()));
+        assert_eq!(validate(scoped(), json!({}), "").await, exceeded());
         let covering = json!({"scopeSelector": {"matchExpressions": [exists("PriorityClass")]}});
-        assert_eq!(judge(scoped(), covering, "high").await, exceeded());
+        assert_eq!(validate(scoped(), covering, "high").await, exceeded());
         let nameless = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "ResourceQuotaConfiguration", "limitedResources": [{}]});
-        let refused = plugin(Behind::seen(vec![])).configure(Some(nameless)).unwrap_err();
-        assert_eq!(refused, "limitedResources[0].resource: Required value");
+        let rejected = plugin(FakeStore::seen(vec![])).configure(Some(nameless)).unwrap_err();
+        assert_eq!(rejected, "limitedResources[0].resource: Required value");
     }
 
     #[tokio::test]
@@ -291,12 +291,12 @@ mod tests {
             "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "new"},
             "spec": {"hard": {"pods": "1"}}, "status": {"hard": {"pods": "1"}, "used": {"pods": "1"}},
         });
-        let plugin = plugin(Behind::unseen(vec![quota]));
+        let plugin = plugin(FakeStore::unseen(vec![quota]));
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]}});
-        let refused = validate_pod(&plugin, pod).await.unwrap_err();
+        let rejected = validate_pod(&plugin, pod).await.unwrap_err();
         assert!(
-            refused.message.contains("exceeded quota: q, requested: pods=1, used: pods=1, limited: pods=1"),
-            "{refused:?}"
+            rejected.message.contains("exceeded quota: q, requested: pods=1, used: pods=1, limited: pods=1"),
+            "{rejected:?}"
         );
     }
 }

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_came_before_a_change_is_called_again() {
+    fn reinvokes_only_those_called_before_a_change() {
         let mut called = Called::default();
         called.await_changes("first");
         called.changed();

@@ -57,7 +57,7 @@ impl Plugin for RuntimeClass {
         let mut spec = attributes.object()["spec"].clone();
         set_overhead(&mut spec, &class)
             .and_then(|()| set_scheduling(&mut spec, &class))
-            .map_err(|why| attributes.forbidden(why))?;
+            .map_err(|reason| attributes.forbidden(reason))?;
         if let Some(pod) = attributes.object.as_deref_mut() {
             pod["spec"] = spec;
         }
@@ -88,8 +88,8 @@ fn set_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
     if fixed.is_null() {
         return Ok(());
     }
-    let given = spec["overhead"].as_object().is_some_and(|overhead| !overhead.is_empty());
-    if given && resources::read(&spec["overhead"]) != resources::read(fixed) {
+    let activation = spec["overhead"].as_object().is_some_and(|overhead| !overhead.is_empty());
+    if activation && resources::read(&spec["overhead"]) != resources::read(fixed) {
         return Err(DIFFERENT_OVERHEAD.to_owned());
     }
     spec["overhead"] = fixed.clone();
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_and_tolerations_count_by_what_they_mean() {
+    fn quantities_and_tolerations_compare_semantically() {
         let (any, fixed) = (json!([{"key": "k", "operator": "Exists"}]), json!({"memory": "1Ki"}));
         let class = json!({"overhead": {"podFixed": fixed}, "scheduling": {"tolerations": any}});
         let mut spec = json!({"overhead": {"memory": "1024"}, "tolerations": [{"key": "k", "value": "v"}]});

@@ -63,11 +63,11 @@ impl ServiceAccount {
         let name = text(spec, "serviceAccountName");
         if name.is_empty() {
             let pod = meta::name(attributes.object());
-            let why = format!("no service account specified for pod {}/{pod}", attributes.namespace);
-            return Err(attributes.forbidden(why));
+            let reason = format!("no service account specified for pod {}/{pod}", attributes.namespace);
+            return Err(attributes.forbidden(reason));
         }
         let account = self.account(attributes, name).await?;
-        limit_secrets(&account, spec, lists).map_err(|why| attributes.forbidden(why))
+        limit_secrets(&account, spec, lists).map_err(|reason| attributes.forbidden(reason))
     }
 }
 
@@ -99,7 +99,7 @@ impl Plugin for ServiceAccount {
         if items(&spec["imagePullSecrets"]).next().is_none() && items(&account["imagePullSecrets"]).next().is_some() {
             spec["imagePullSecrets"] = account["imagePullSecrets"].clone();
         }
-        limit_secrets(&account, spec, &["initContainers", "containers"]).map_err(|why| attributes.forbidden(why))
+        limit_secrets(&account, spec, &["initContainers", "containers"]).map_err(|reason| attributes.forbidden(reason))
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
@@ -111,14 +111,14 @@ impl Plugin for ServiceAccount {
             return Ok(());
         }
         if pod::is_mirror(attributes.object()) {
-            return check_mirror(spec).map_err(|why| attributes.forbidden(why));
+            return check_mirror(spec).map_err(|reason| attributes.forbidden(reason));
         }
         self.check_secrets(attributes, spec, &["initContainers", "containers"]).await
     }
 }
 
-fn lookup_failed(namespace: &str, name: &str, why: &str) -> String {
-    format!("error looking up service account {namespace}/{name}: {why}")
+fn lookup_failed(namespace: &str, name: &str, reason: &str) -> String {
+    format!("error looking up service account {namespace}/{name}: {reason}")
 }
 
 fn check_mirror(spec: &Value) -> Result<(), &'static str> {
@@ -197,22 +197,22 @@ fn limit_secrets(account: &Value, spec: &Value, lists: &[&'static str]) -> Resul
             _ => "container",
         };
         let name = text(container, "name");
-        let refuse = |place: String, secret: &str| {
+        let reject = |location: String, secret: &str| {
             format!(
-                "{what} {name} with {place} referencing secret.secretName=\"{secret}\" is not allowed \
+                "{what} {name} with {location} referencing secret.secretName=\"{secret}\" is not allowed \
                  because service account {owner} does not reference that secret"
             )
         };
         for variable in items(&container["env"]) {
             let reference = &variable["valueFrom"]["secretKeyRef"];
             if reference.is_object() && !listed("secrets", text(reference, "name")) {
-                return Err(refuse(format!("envVar {}", text(variable, "name")), text(reference, "name")));
+                return Err(reject(format!("envVar {}", text(variable, "name")), text(reference, "name")));
             }
         }
         for source in items(&container["envFrom"]) {
             let reference = &source["secretRef"];
             if reference.is_object() && !listed("secrets", text(reference, "name")) {
-                return Err(refuse("envFrom".to_owned(), text(reference, "name")));
+                return Err(reject("envFrom".to_owned(), text(reference, "name")));
             }
         }
     }
@@ -234,7 +234,7 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
     #[test]
     fn the_token_is_mounted_once() {
@@ -252,25 +252,26 @@ mod tests {
     fn accounts_may_limit_secrets() {
         let account = json!({"metadata": {"name": "sa", "annotations": {ENFORCE_SECRETS: "true"}}, "secrets": [{"name": "good"}]});
         let spec = json!({"containers": [{"name": "c", "envFrom": [{"secretRef": {"name": "bad"}}]}]});
-        let why = limit_secrets(&account, &spec, &["initContainers", "containers"]).unwrap_err();
-        assert!(why.starts_with("container c with envFrom referencing secret.secretName=\"bad\""), "{why}");
+        let reason = limit_secrets(&account, &spec, &["initContainers", "containers"]).unwrap_err();
+        assert!(reason.starts_with("container c with envFrom referencing secret.secretName=\"bad\""), "{reason}");
     }
 
     /// Upstream's `Admit` ends by calling `Validate`, so no webhook is called for such a Pod.
     #[tokio::test]
-    async fn forbidden_secrets_are_refused_while_mutating() {
+    async fn forbidden_secrets_are_rejected_while_mutating() {
         let metadata = json!({"name": DEFAULT, "namespace": "new", "annotations": {ENFORCE_SECRETS: "true"}});
-        let objects = Behind::seen(vec![json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata})]);
+        let objects =
+            FakeStore::seen(vec![json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata})]);
         let plugin =
             ServiceAccount::new(objects, Registry::builtin().by_resource("", "v1", "serviceaccounts").unwrap());
         let spec = json!({"containers": [{"name": "c"}], "volumes": [{"name": "v", "secret": {"secretName": "s"}}]});
-        for (annotations, why) in [
+        for (annotations, reason) in [
             (json!({}), "service account default does not reference that secret"),
             (json!({"kubernetes.io/config.mirror": "m"}), "a mirror pod may not reference secrets"),
         ] {
             let pod = json!({"metadata": {"name": "p", "annotations": annotations}, "spec": spec});
-            let refused = Write::create("", "pods", pod).mutate(&plugin).await.unwrap_err();
-            assert!(refused.message.ends_with(why), "{}", refused.message);
+            let rejected = Write::create("", "pods", pod).mutate(&plugin).await.unwrap_err();
+            assert!(rejected.message.ends_with(reason), "{}", rejected.message);
         }
     }
 }

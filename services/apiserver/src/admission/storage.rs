@@ -138,14 +138,16 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
     #[tokio::test]
-    async fn a_claim_grows_if_its_class_lets_it() {
+    async fn pvc_expands_only_if_its_class_allows() {
         let class = |name: &str, grows: bool| json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name}, "allowVolumeExpansion": grows});
         let classes = Registry::builtin().by_resource("storage.k8s.io", "v1", "storageclasses").unwrap();
-        let plugin =
-            PersistentVolumeClaimResize::new(Behind::seen(vec![class("grows", true), class("stays", false)]), classes);
+        let plugin = PersistentVolumeClaimResize::new(
+            FakeStore::seen(vec![class("grows", true), class("stays", false)]),
+            classes,
+        );
         let claim = |class: &str, size: &str, phase: &str| {
             let spec = json!({"storageClassName": class, "resources": {"requests": {"storage": size}}});
             json!({"metadata": {"name": "c"}, "spec": spec, "status": {"phase": phase}})
@@ -159,8 +161,8 @@ mod tests {
         let unbound = "persistentvolumeclaims \"c\" is forbidden: Only bound persistent volume claims can be expanded";
         assert_eq!(change("grows", "Pending", "1Gi", "2Gi").await.unwrap_err(), unbound);
         for class in ["stays", "missing", ""] {
-            let refused = change(class, "Bound", "1Gi", "2Gi").await.unwrap_err();
-            assert!(refused.contains("only dynamically provisioned pvc can be resized"), "{refused}");
+            let rejected = change(class, "Bound", "1Gi", "2Gi").await.unwrap_err();
+            assert!(rejected.contains("only dynamically provisioned pvc can be resized"), "{rejected}");
         }
     }
 }

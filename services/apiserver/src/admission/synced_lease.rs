@@ -40,8 +40,8 @@ mod tests {
     use crate::contract::{Context, RequestInfo, UserInfo};
 
     #[tokio::test]
-    async fn a_claim_is_not_theirs() {
-        let judge = async |user: &str, name: &str| {
+    async fn node_agents_may_not_write_shard_leases() {
+        let validate = async |user: &str, name: &str| {
             let context = Context::new(RequestInfo::default(), UserInfo::new(user, &[]));
             let attributes = Attributes {
                 context: &context,
@@ -59,10 +59,10 @@ mod tests {
             };
             SyncedLease.validate(&attributes).await.is_ok()
         };
-        assert!(judge("system:kube-proxy", "trireme-proxy-node-1").await);
-        assert!(judge("system:kube-dns", "trireme-dns-host").await);
-        assert!(!judge("system:kube-proxy", "trireme-controllers-0").await);
-        assert!(!judge("system:kube-proxy", "trireme-dns-host").await);
-        assert!(judge("system:kube-controller-manager", "trireme-controllers-0").await);
+        assert!(validate("system:kube-proxy", "trireme-proxy-node-1").await);
+        assert!(validate("system:kube-dns", "trireme-dns-host").await);
+        assert!(!validate("system:kube-proxy", "trireme-controllers-0").await);
+        assert!(!validate("system:kube-proxy", "trireme-dns-host").await);
+        assert!(validate("system:kube-controller-manager", "trireme-controllers-0").await);
     }
 }

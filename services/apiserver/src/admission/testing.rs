@@ -20,30 +20,30 @@ use crate::contract::{Context, Objects, Reader, RequestInfo, Stored, UserInfo};
 use crate::storage::codec::Codec;
 
 /// A store and its possibly stale cache.
-pub(crate) struct Behind {
+pub(crate) struct FakeStore {
     store: Arc<testing::Objects>,
     cache: Arc<testing::Objects>,
     /// How many times `catch_up` was called.
     pub(crate) waits: AtomicUsize,
-    made: Mutex<Vec<Value>>,
+    created: Mutex<Vec<Value>>,
 }
 
-impl Behind {
+impl FakeStore {
     /// A cache that has seen everything.
     pub(crate) fn seen(objects: Vec<Value>) -> Arc<Self> {
         let store = testing::Objects::of(objects);
-        Arc::new(Self { cache: store.clone(), store, waits: AtomicUsize::default(), made: Mutex::default() })
+        Arc::new(Self { cache: store.clone(), store, waits: AtomicUsize::default(), created: Mutex::default() })
     }
 
     /// A cache that has not seen these objects yet.
     pub(crate) fn unseen(objects: Vec<Value>) -> Arc<Self> {
         let store = testing::Objects::of(objects);
-        Arc::new(Self { store, cache: Arc::default(), waits: AtomicUsize::default(), made: Mutex::default() })
+        Arc::new(Self { store, cache: Arc::default(), waits: AtomicUsize::default(), created: Mutex::default() })
     }
 
     /// The objects that plugins created.
-    pub(crate) fn made(&self) -> Vec<Value> {
-        self.made.lock().clone()
+    pub(crate) fn created(&self) -> Vec<Value> {
+        self.created.lock().clone()
     }
 }
 
@@ -140,8 +140,8 @@ pub(crate) fn node(name: &str) -> UserInfo {
 }
 
 /// An authorizer over the cached objects.
-pub(crate) fn authorizer(behind: &Behind) -> Authorizer {
-    let reader: Arc<dyn Reader> = behind.cache.clone();
+pub(crate) fn authorizer(store: &FakeStore) -> Authorizer {
+    let reader: Arc<dyn Reader> = store.cache.clone();
     let registry = Registry::builtin();
     let node = NodeAuthorizer::new(reader.clone(), registry, policy::node_rules());
     let rbac = Arc::new(Rbac::new(reader, registry).unwrap());
@@ -155,7 +155,7 @@ fn unwanted<T>() -> Result<T, Status> {
 }
 
 #[async_trait]
-impl Objects for Behind {
+impl Objects for FakeStore {
     async fn get(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status> {
         let found = self.store.get(kind, namespace, name);
         found.ok_or_else(|| Status::not_found(&kind.group_resource(), name))
@@ -171,7 +171,7 @@ impl Objects for Behind {
     }
 
     async fn create(&self, _: &Context, kind: &Arc<Kind>, _: &str, object: Value) -> Result<Arc<Stored>, Status> {
-        self.made.lock().push(object.clone());
+        self.created.lock().push(object.clone());
         Ok(Arc::new(Codec::new(kind.clone()).make("/registry/made", &object, 1, None)))
     }
 

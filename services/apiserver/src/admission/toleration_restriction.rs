@@ -63,9 +63,9 @@ impl<'a> Toleration<'a> {
         if (self.key != other.key && !any_key) || (self.effect != other.effect && !self.effect.is_empty()) {
             return false;
         }
-        if let Some(most) = self.seconds
+        if let Some(max) = self.seconds
             && self.effect == "NoExecute"
-            && other.seconds.is_none_or(|seconds| seconds > most)
+            && other.seconds.is_none_or(|seconds| seconds > max)
         {
             return false;
         }
@@ -80,15 +80,15 @@ impl<'a> Toleration<'a> {
 /// The union of both lists, without tolerations that another one covers.
 pub(super) fn merge(own: &Value, more: Vec<Value>) -> Vec<Value> {
     /// The comparison is quadratic. Above this limit all are kept, which tolerates the same taints.
-    const MOST_COMPARED: usize = 500;
+    const MAX_COMPARED: usize = 500;
     let all: Vec<Value> = items(own).cloned().chain(more).collect();
-    if all.len() > MOST_COMPARED {
+    if all.len() > MAX_COMPARED {
         return all;
     }
     let mut merged: Vec<Value> = Vec::new();
     for (index, value) in all.iter().enumerate() {
         let this = Toleration::of(value);
-        let covered = merged.iter().any(|kept| Toleration::of(kept).covers(this))
+        let covered = merged.iter().any(|retained| Toleration::of(retained).covers(this))
             || all[index + 1..].iter().map(Toleration::of).any(|later| later != this && later.covers(this));
         if !covered {
             merged.push(value.clone());
@@ -150,8 +150,8 @@ impl PodTolerationRestriction {
         errors
     }
 
-    fn judge(&self, attributes: &Attributes<'_>, namespace: &Value) -> Result<(), Status> {
-        let (allowed, whose) = match annotated(namespace, ALLOWED)? {
+    fn check_allowed(&self, attributes: &Attributes<'_>, namespace: &Value) -> Result<(), Status> {
+        let (allowed, scope) = match annotated(namespace, ALLOWED)? {
             Some(own) => (own, "namespace"),
             None => (plain(self.cluster.whitelist.clone()), "cluster"),
         };
@@ -162,7 +162,7 @@ impl PodTolerationRestriction {
             return Ok(());
         }
         Err(unclassified(format!(
-            "pod tolerations (possibly merged with namespace default tolerations) conflict with its {whose} whitelist"
+            "pod tolerations (possibly merged with namespace default tolerations) conflict with its {scope} whitelist"
         )))
     }
 }
@@ -206,14 +206,14 @@ impl Plugin for PodTolerationRestriction {
         {
             spec["tolerations"] = Value::Array(merge(&spec["tolerations"], more));
         }
-        self.judge(attributes, &namespace)
+        self.check_allowed(attributes, &namespace)
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         if !applies(attributes) || items(&attributes.object()["spec"]["tolerations"]).next().is_none() {
             return Ok(());
         }
-        self.judge(attributes, &self.namespace(attributes.namespace).await?)
+        self.check_allowed(attributes, &self.namespace(attributes.namespace).await?)
     }
 }
 
@@ -222,7 +222,7 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
     fn equal(value: &str) -> Value {
         json!({"key": "testKey", "operator": "Equal", "value": value, "effect": "NoSchedule"})
@@ -233,19 +233,19 @@ mod tests {
         let metadata = json!({"name": "new", "annotations": annotations});
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
         let kind = |plural: &str| Registry::builtin().by_resource("", "v1", plural).unwrap();
-        let namespaces = Namespaces::new(Behind::seen(vec![namespace]), kind("namespaces"));
+        let namespaces = Namespaces::new(FakeStore::seen(vec![namespace]), kind("namespaces"));
         let mut plugin = PodTolerationRestriction::new(namespaces, kind("pods"));
         let mut configuration = json!({"apiVersion": VERSION, "kind": "Configuration"});
         configuration.as_object_mut().unwrap().extend(cluster.as_object().unwrap().clone());
         plugin.configure(Some(configuration)).unwrap();
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [container], "tolerations": own}});
-        let mut made = Write::create("", "pods", pod).mutate(&plugin).await?;
-        Ok(made["spec"]["tolerations"].take())
+        let mut created = Write::create("", "pods", pod).mutate(&plugin).await?;
+        Ok(created["spec"]["tolerations"].take())
     }
 
     /// As in upstream's own test.
     #[tokio::test]
-    async fn tolerations_are_completed_and_judged() {
+    async fn merges_and_validates_tolerations() {
         let list = |value: &str| json!([equal(value)]).to_string();
         let nothing = || json!({});
         let best_effort = || json!({"name": "c"});
@@ -269,21 +269,21 @@ mod tests {
             let found = admitted(annotations.clone(), cluster, container, own).await.unwrap();
             assert_eq!(found, merged, "{annotations}");
         }
-        let conflict = |whose: &str| {
+        let conflict = |scope: &str| {
             format!(
-                "pod tolerations (possibly merged with namespace default tolerations) conflict with its {whose} whitelist"
+                "pod tolerations (possibly merged with namespace default tolerations) conflict with its {scope} whitelist"
             )
         };
-        let refused =
+        let rejected =
             admitted(json!({DEFAULTS: list("a"), ALLOWED: list("b")}), nothing(), best_effort(), json!([])).await;
-        assert_eq!(refused.map_err(|status| (status.code, status.message)), Err((500, conflict("namespace"))));
+        assert_eq!(rejected.map_err(|status| (status.code, status.message)), Err((500, conflict("namespace"))));
         let whitelist = json!({"whitelist": [equal("b")]});
-        let refused = admitted(nothing(), whitelist, best_effort(), json!([equal("a")])).await;
-        assert_eq!(refused.unwrap_err().message, conflict("cluster"));
+        let rejected = admitted(nothing(), whitelist, best_effort(), json!([equal("a")])).await;
+        assert_eq!(rejected.unwrap_err().message, conflict("cluster"));
     }
 
     #[test]
-    fn what_another_one_covers_is_left_out() {
+    fn merge_drops_covered_tolerations() {
         let exists = json!({"operator": "Exists"});
         let short = json!({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5});
         let long = json!({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 9});
@@ -295,11 +295,11 @@ mod tests {
     #[test]
     fn a_configuration_is_checked() {
         let kind = |plural: &str| Registry::builtin().by_resource("", "v1", plural).unwrap();
-        let namespaces = Namespaces::new(Behind::seen(Vec::new()), kind("namespaces"));
+        let namespaces = Namespaces::new(FakeStore::seen(Vec::new()), kind("namespaces"));
         let mut plugin = PodTolerationRestriction::new(namespaces, kind("pods"));
         let whitelist = json!([{"key": "k", "operator": "Perhaps"}]);
         let document = json!({"apiVersion": VERSION, "kind": "Configuration", "whitelist": whitelist});
-        let refused = plugin.configure(Some(document)).unwrap_err();
-        assert!(refused.starts_with("invalid config: podtolerationrestriction.whitelist[0].operator"), "{refused}");
+        let rejected = plugin.configure(Some(document)).unwrap_err();
+        assert!(rejected.starts_with("invalid config: podtolerationrestriction.whitelist[0].operator"), "{rejected}");
     }
 }

@@ -65,8 +65,9 @@ impl Plugin for ExtendedResourceToleration {
         }
         let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) else { return Ok(()) };
         let containers = items(&spec["containers"]).chain(items(&spec["initContainers"]));
-        let asked = containers.flat_map(|container| container["resources"]["requests"].as_object()).flatten();
-        let devices: BTreeSet<String> = asked.map(|(name, _)| name).filter(|name| is_extended(name)).cloned().collect();
+        let requested = containers.flat_map(|container| container["resources"]["requests"].as_object()).flatten();
+        let devices: BTreeSet<String> =
+            requested.map(|(name, _)| name).filter(|name| is_extended(name)).cloned().collect();
         for device in devices {
             let toleration = json!({"key": device, "operator": "Exists", "effect": "NoSchedule"});
             if !items(&spec["tolerations"]).any(|known| *known == toleration) {
@@ -91,7 +92,7 @@ mod tests {
     use crate::admission::testing::Write;
 
     #[test]
-    fn adds_what_is_missing() {
+    fn adds_missing_tolerations() {
         let mut spec = json!({"tolerations": [{"key": TAINTS[0], "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5}]});
         add_defaults(&mut spec, [300, 60]);
         add_defaults(&mut spec, [300, 60]);
@@ -104,15 +105,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn devices_bring_their_tolerations() {
-        let asks = |resource: &str| json!({"name": "c", "resources": {"requests": {resource: "1"}}});
-        let containers = json!([asks("example.com/b"), asks("cpu"), asks("kubernetes.io/own"), asks("example.com/a")]);
+    async fn extended_resources_add_tolerations() {
+        let requests = |resource: &str| json!({"name": "c", "resources": {"requests": {resource: "1"}}});
+        let containers = json!([
+            requests("example.com/b"),
+            requests("cpu"),
+            requests("kubernetes.io/own"),
+            requests("example.com/a")
+        ]);
         let toleration = |key: &str| json!({"key": key, "operator": "Exists", "effect": "NoSchedule"});
         let own = json!([toleration("example.com/b")]);
-        let spec = json!({"containers": containers, "initContainers": [asks("example.com/c")], "tolerations": own});
+        let spec = json!({"containers": containers, "initContainers": [requests("example.com/c")], "tolerations": own});
         let write = Write::create("", "pods", json!({"metadata": {"name": "p"}, "spec": spec}));
-        let made = write.mutate(&ExtendedResourceToleration).await.unwrap();
+        let created = write.mutate(&ExtendedResourceToleration).await.unwrap();
         let all = ["example.com/b", "example.com/a", "example.com/c"].map(toleration);
-        assert_eq!(made["spec"]["tolerations"], json!(all));
+        assert_eq!(created["spec"]["tolerations"], json!(all));
     }
 }

@@ -63,13 +63,13 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{Behind, Write};
+    use crate::admission::testing::{FakeStore, Write};
 
     /// Upstream's plugin skips the legacy `bindings` resource.
     #[tokio::test]
     async fn pods_and_their_binding_subresource_get_the_zone() {
         let metadata = json!({"name": "n", "labels": {"topology.kubernetes.io/zone": "z", "other": "o"}});
-        let objects = Behind::seen(vec![json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})]);
+        let objects = FakeStore::seen(vec![json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})]);
         let plugin = PodTopologyLabels::new(objects, Registry::builtin().by_resource("", "v1", "nodes").unwrap());
         let (binding, zone) =
             (json!({"target": {"kind": "Node", "name": "n"}}), json!({"topology.kubernetes.io/zone": "z"}));

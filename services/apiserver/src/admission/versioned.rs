@@ -14,16 +14,16 @@ use super::matching::Matched;
 use crate::conversion::Converter;
 
 /// The objects shown to a webhook or policy.
-pub(super) struct Seen<'a> {
+pub(super) struct VersionedObjects<'a> {
     /// The new object; `None` on delete.
-    pub(super) object: Option<Shown<'a>>,
+    pub(super) object: Option<VersionedObject<'a>>,
     /// The existing object; `None` on create.
-    pub(super) old: Option<Shown<'a>>,
+    pub(super) old: Option<VersionedObject<'a>>,
 }
 
 /// An object as shown to a webhook or policy.
 #[derive(Debug, Clone)]
-pub(super) enum Shown<'a> {
+pub(super) enum VersionedObject<'a> {
     /// In the request's version.
     Own(&'a Value),
     /// Converted to another version.
@@ -43,7 +43,7 @@ struct Known(Mutex<Vec<(GroupVersionKind, Arc<Value>)>>);
 
 // === impl Seen ===
 
-impl<'a> Seen<'a> {
+impl<'a> VersionedObjects<'a> {
     /// The objects in the version of the matching rule.
     pub(super) async fn new(
         converter: &Converter,
@@ -52,14 +52,14 @@ impl<'a> Seen<'a> {
     ) -> Result<Self, Status> {
         let (object, old) = (attributes.object.as_deref(), attributes.old);
         if matched.gvk == attributes.gvk() {
-            return Ok(Self { object: object.map(Shown::Own), old: old.map(Shown::Own) });
+            return Ok(Self { object: object.map(VersionedObject::Own), old: old.map(VersionedObject::Own) });
         }
         let Versions { new: known_new, old: known_old } = &attributes.versions;
         let mut converted = [None, None];
         for (converted, (known, object)) in converted.iter_mut().zip([(known_new, object), (known_old, old)]) {
             if let Some(object) = object {
                 let seen = known.get(converter, attributes.kind, matched, object).await?;
-                *converted = Some(Shown::Converted(seen));
+                *converted = Some(VersionedObject::Converted(seen));
             }
         }
         let [object, old] = converted;
@@ -69,7 +69,7 @@ impl<'a> Seen<'a> {
 
 // === impl Shown ===
 
-impl Deref for Shown<'_> {
+impl Deref for VersionedObject<'_> {
     type Target = Value;
 
     fn deref(&self) -> &Value {
@@ -80,7 +80,7 @@ impl Deref for Shown<'_> {
     }
 }
 
-impl Shown<'_> {
+impl VersionedObject<'_> {
     /// An owned copy, for mutation.
     pub(super) fn into_owned(self) -> Value {
         match self {

@@ -31,13 +31,13 @@ use crate::contract::{Derived, Reader, UserInfo};
 use crate::error::Error;
 use crate::openapi::Remotes;
 use crate::outbound::dial::{Body, Endpoint, authority, empty};
-use crate::outbound::service::Way;
+use crate::outbound::service::Routing;
 use crate::required_kinds;
 
 /// The connection timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a document from an aggregated server.
-const MOST: usize = 64 << 20;
+const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 
 /// The characters that need no escaping in a header name, and therefore in a key of `extra` (RFC 9110, token).
 const TOKEN: &AsciiSet = &NON_ALPHANUMERIC
@@ -90,7 +90,7 @@ impl Aggregation {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// What the aggregated servers report about their kinds.
+    /// The discovery and OpenAPI documents of the aggregated servers.
     #[must_use]
     pub(crate) fn remotes(&self) -> Arc<ArcSwap<Remotes>> {
         self.inner.remotes.clone()
@@ -104,17 +104,17 @@ impl Aggregation {
             let objects = reader.list(api_services, None);
             let servers = objects.iter().filter_map(|object| Server::of(&object.value(), identity.as_ref()));
             // Reuse a server whose APIService is unchanged, so that it need not be queried again.
-            let kept = |server: Server| match before.iter().find(|known| known.is(&server)) {
+            let retained = |server: Server| match before.iter().find(|known| known.is(&server)) {
                 Some(known) => known.clone(),
                 None => Arc::new(server),
             };
-            servers.map(kept).collect()
+            servers.map(retained).collect()
         })
     }
 
     /// Returns the aggregated server that serves a path, if any.
     #[must_use]
-    pub(crate) fn behind(&self, path: &str) -> Option<Arc<Server>> {
+    pub(crate) fn server_for(&self, path: &str) -> Option<Arc<Server>> {
         let document = path.strip_prefix("/openapi/v3");
         let path = document.unwrap_or(path);
         let (group, version) = match path.strip_prefix("/api/") {
@@ -139,8 +139,8 @@ impl Aggregation {
 
     /// The cluster state that determines how a server is reached.
     #[must_use]
-    pub(crate) fn way(&self, server: &Server) -> Way {
-        server.service.way(&*self.inner.reader)
+    pub(crate) fn routing(&self, server: &Server) -> Routing {
+        server.service.routing(&*self.inner.reader)
     }
 }
 
@@ -164,12 +164,12 @@ impl Address {
     }
 
     /// Sends a request to the server under this API server's own identity. Errors use upstream's wording.
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         &self,
         server: &Server,
         path: &str,
         headers: &[(HeaderName, &str)],
-        patience: Duration,
+        connect_timeout: Duration,
     ) -> Result<Response<Bytes>, String> {
         let url = self.url(path);
         let mut all = identity_headers(&UserInfo::new("system:kube-aggregator", &[MASTERS]));
@@ -177,13 +177,13 @@ impl Address {
             all.extend(HeaderValue::from_str(value).ok().map(|value| (name.clone(), value)));
         }
         let exchange = async {
-            let answer = self.send(server, Method::GET, path, all, empty()).await.map_err(|status| status.message)?;
-            let (head, body) = answer.into_parts();
-            let body = Limited::new(body, MOST).collect().await.map_err(|error| error.to_string())?;
+            let response = self.send(server, Method::GET, path, all, empty()).await.map_err(|status| status.message)?;
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, MAX_DOCUMENT_BYTES).collect().await.map_err(|error| error.to_string())?;
             Ok::<_, String>(Response::from_parts(head, body.to_bytes()))
         };
-        match timeout(patience, exchange).await {
-            Ok(answer) => answer.map_err(|why| format!("failing or missing response from {url}: {why}")),
+        match timeout(connect_timeout, exchange).await {
+            Ok(response) => response.map_err(|reason| format!("failing or missing response from {url}: {reason}")),
             Err(_) => Err(format!("timed out waiting for {url}")),
         }
     }
@@ -200,8 +200,8 @@ impl Address {
         let tls = server.tls.clone().map_err(Status::internal)?;
         let name = server.service.host();
         let tls = Some((name.as_str(), tls));
-        let place = Endpoint { host: &self.host, port: self.port, foreign: false, patience: TIMEOUT, tls };
-        place.send(method, path_and_query, headers, body).await
+        let endpoint = Endpoint { host: &self.host, port: self.port, foreign: false, connect_timeout: TIMEOUT, tls };
+        endpoint.send(method, path_and_query, headers, body).await
     }
 }
 
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_is_told_in_headers() {
+    fn passes_identity_in_headers() {
         let mut user = UserInfo::new("alice", &["a", "b"]);
         user.extra.insert("example.com/scope".into(), vec!["x".into(), "y".into()]);
         let headers = identity_headers(&user);
@@ -244,7 +244,7 @@ mod tests {
         assert!(all("x-remote-uid").is_empty());
     }
     #[test]
-    fn whoever_has_a_name_is_told_by_it() {
+    fn identity_headers_allow_non_ascii_names() {
         let headers = identity_headers(&UserInfo::new("jörg", &["gäste"]));
         assert_eq!(headers["x-remote-user"].as_bytes(), "jörg".as_bytes());
         assert_eq!(headers["x-remote-group"].as_bytes(), "gäste".as_bytes());

@@ -55,9 +55,9 @@ pub(super) fn settle(service: &mut Value, old: Option<&Value>, ranges: &[Address
     }
     one_stack(service, &mut errors);
     let mut families = named(service, ranges, &mut errors);
-    refuse(service, errors)?;
+    reject(service, errors)?;
     if !selectorless {
-        refuse(service, unavailable(service, &families, ranges))?;
+        reject(service, unavailable(service, &families, ranges))?;
     }
 
     if families.is_empty() {
@@ -78,8 +78,8 @@ fn one_stack(service: &Value, errors: &mut ErrorList) {
     }
     for (what, count) in [("cluster IPs", cluster_ips(service).len()), ("IP families", of(service).len())] {
         if count == 2 {
-            let why = format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
-            errors.push(field::invalid(&Path::new("spec").child("ipFamilyPolicy"), SINGLE, why));
+            let reason = format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
+            errors.push(field::invalid(&Path::new("spec").child("ipFamilyPolicy"), SINGLE, reason));
         }
     }
 }
@@ -183,7 +183,7 @@ fn well_formed(service: &Value) -> bool {
         && (families.len() < 2 || families[0] != families[1])
 }
 
-fn refuse(service: &Value, errors: ErrorList) -> Result<(), Status> {
+fn reject(service: &Value, errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -201,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn one_stack_is_the_default() {
+    fn defaults_to_single_stack() {
         let spec = settled(json!({"type": "ClusterIP", "selector": {"a": "b"}}));
         assert_eq!((&spec["ipFamilies"], &spec["ipFamilyPolicy"]), (&json!(["IPv4"]), &json!(SINGLE)));
     }
 
     #[test]
-    fn headless_without_selector_has_both() {
+    fn headless_without_selector_gets_both_families() {
         let spec = settled(json!({"type": "ClusterIP", "clusterIP": "None", "clusterIPs": ["None"]}));
         assert_eq!((&spec["ipFamilies"], &spec["ipFamilyPolicy"]), (&json!(["IPv4", "IPv6"]), &json!(REQUIRE)));
     }

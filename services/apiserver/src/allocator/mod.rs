@@ -26,7 +26,7 @@ pub(crate) use ports::{PortRange, all_of as ports_of, reservation, reservation_k
 pub(crate) use range::AddressRange;
 
 use crate::config::Config;
-use crate::contract::{Companion, Companions, Context, Objects};
+use crate::contract::{Context, LinkedWrite, LinkedWrites, Objects};
 use crate::error::Error;
 use crate::required_kinds;
 use spec::{
@@ -59,8 +59,8 @@ impl Allocator {
         let ports = PortRange::parse(&config.service_node_port_range);
         Ok(Self {
             objects,
-            ranges: ranges.map_err(|why| Error::Flag(format!("--service-cluster-ip-range: {why}")))?,
-            ports: ports.map_err(|why| Error::Flag(format!("--service-node-port-range: {why}")))?,
+            ranges: ranges.map_err(|reason| Error::Flag(format!("--service-cluster-ip-range: {reason}")))?,
+            ports: ports.map_err(|reason| Error::Flag(format!("--service-node-port-range: {reason}")))?,
             services: required_kinds::kind(registry, "", "services")?,
             addresses: required_kinds::kind(registry, "networking.k8s.io", "ipaddresses")?,
             reservations: reservation_kind(registry).ok_or_else(|| Error::Kind("rangeallocations".to_owned()))?,
@@ -119,16 +119,16 @@ impl Allocator {
             } else {
                 let wanted: IpAddr =
                     given.parse().map_err(|_| Status::internal(format!("failed to parse service IP {given:?}")))?;
-                let why = if !range.contains(wanted) {
+                let reason = if !range.contains(wanted) {
                     Some(format!(
                         "the provided IP ({wanted}) is not in the valid range. The range of valid IPs is {range}"
                     ))
                 } else {
                     self.is_taken(wanted).then(|| "provided IP is already allocated".to_owned())
                 };
-                if let Some(why) = why {
+                if let Some(reason) = reason {
                     let path = Path::new("spec").child("clusterIPs");
-                    let error = field::invalid(&path, &ips, format!("failed to allocate IP {given}: {why}"));
+                    let error = field::invalid(&path, &ips, format!("failed to allocate IP {given}: {reason}"));
                     return Err(invalid(service, error));
                 }
                 wanted
@@ -144,13 +144,13 @@ impl Allocator {
         Ok(new)
     }
 
-    fn companions(&self, service: &Value, addresses: &[IpAddr], ports: &[u16]) -> Vec<Companion> {
-        let addresses = addresses.iter().map(|address| Companion::Create {
+    fn linked_writes(&self, service: &Value, addresses: &[IpAddr], ports: &[u16]) -> Vec<LinkedWrite> {
+        let addresses = addresses.iter().map(|address| LinkedWrite::Create {
             kind: self.addresses.clone(),
             namespace: String::new(),
             object: self.record(*address, service),
         });
-        let ports = ports.iter().map(|port| Companion::Create {
+        let ports = ports.iter().map(|port| LinkedWrite::Create {
             kind: self.reservations.clone(),
             namespace: String::new(),
             object: ports::reservation(*port, service),
@@ -158,9 +158,9 @@ impl Allocator {
         addresses.chain(ports).collect()
     }
 
-    fn releases(&self, addresses: &[String], ports: &[u16]) -> Vec<Companion> {
+    fn releases(&self, addresses: &[String], ports: &[u16]) -> Vec<LinkedWrite> {
         let delete =
-            |kind: &Arc<Kind>, name: String| Companion::Delete { kind: kind.clone(), namespace: String::new(), name };
+            |kind: &Arc<Kind>, name: String| LinkedWrite::Delete { kind: kind.clone(), namespace: String::new(), name };
         let addresses = addresses.iter().map(|address| delete(&self.addresses, address.clone()));
         let ports = ports.iter().map(|port| delete(&self.reservations, port.to_string()));
         addresses.chain(ports).collect()
@@ -171,9 +171,9 @@ impl Allocator {
         services.iter().any(|service| ports::all_of(&service.value()).contains(&port))
     }
 
-    fn invalid_port(service: &Value, index: usize, port: u16, why: &str) -> Status {
+    fn invalid_port(service: &Value, index: usize, port: u16, reason: &str) -> Status {
         let path = Path::new("spec").child("ports").index(index).child("nodePort");
-        invalid(service, field::invalid(&path, &port, why))
+        invalid(service, field::invalid(&path, &port, reason))
     }
 }
 
@@ -188,8 +188,8 @@ fn invalid(service: &Value, error: field::Error) -> Status {
 }
 
 #[async_trait]
-impl Companions for Allocator {
-    async fn create(&self, _context: &Context, object: &mut Value, dry_run: bool) -> Result<Vec<Companion>, Status> {
+impl LinkedWrites for Allocator {
+    async fn create(&self, _context: &Context, object: &mut Value, dry_run: bool) -> Result<Vec<LinkedWrite>, Status> {
         spec::normalise_cluster_ips(object, None);
         families::settle(object, None, &self.ranges)?;
         let mut addresses = Vec::new();
@@ -206,7 +206,7 @@ impl Companions for Allocator {
         if wants_health_check(object) {
             ports.extend(self.allocate_health_check(object, &ports)?);
         }
-        Ok(if dry_run { Vec::new() } else { self.companions(object, &addresses, &ports) })
+        Ok(if dry_run { Vec::new() } else { self.linked_writes(object, &addresses, &ports) })
     }
 
     async fn update(
@@ -215,7 +215,7 @@ impl Companions for Allocator {
         new: &mut Value,
         old: &Value,
         dry_run: bool,
-    ) -> Result<Vec<Companion>, Status> {
+    ) -> Result<Vec<LinkedWrite>, Status> {
         spec::keep_allocated(new, old);
         spec::normalise_cluster_ips(new, Some(old));
         families::settle(new, Some(old), &self.ranges)?;
@@ -247,12 +247,12 @@ impl Companions for Allocator {
         if dry_run {
             return Ok(Vec::new());
         }
-        let mut companions = self.companions(new, &addresses, &ports);
-        companions.extend(self.releases(&gone, &unused));
-        Ok(companions)
+        let mut linked_writes = self.linked_writes(new, &addresses, &ports);
+        linked_writes.extend(self.releases(&gone, &unused));
+        Ok(linked_writes)
     }
 
-    fn delete(&self, old: &Value) -> Vec<Companion> {
+    fn delete(&self, old: &Value) -> Vec<LinkedWrite> {
         self.releases(&addresses_of(old), &ports::all_of(old))
     }
 }

@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 use super::Allocator;
 use super::spec::{node_ports, wants_node_ports};
 
-const TRIES: usize = 64;
+const MAX_ATTEMPTS: usize = 64;
 
 /// The node port range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl PortRange {
         let reserved = if size < 32 { 0 } else { (size / 32).clamp(16, 128) };
         let from = self.first + reserved;
         let mut random = rand::rng();
-        let tried = (0..TRIES).map(|_| random.random_range(from..=self.last)).find(|port| !taken(*port));
+        let tried = (0..MAX_ATTEMPTS).map(|_| random.random_range(from..=self.last)).find(|port| !taken(*port));
         tried.or_else(|| (from..=self.last).chain(self.first..from).find(|port| !taken(*port)))
     }
 }
@@ -120,7 +120,7 @@ impl Allocator {
             let port = match given.or(shared) {
                 Some(port) => {
                     if !held.contains(&port) && !new.contains(&port) {
-                        self.check_port(port).map_err(|why| Self::invalid_port(service, index, port, &why))?;
+                        self.check_port(port).map_err(|reason| Self::invalid_port(service, index, port, &reason))?;
                         new.push(port);
                     }
                     port
@@ -142,8 +142,9 @@ impl Allocator {
     pub(super) fn allocate_health_check(&self, service: &mut Value, new: &[u16]) -> Result<Option<u16>, Status> {
         let given = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
         if let Some(port) = given.filter(|port| *port != 0) {
-            let failed =
-                |why| Status::internal(format!("failed to allocate requested HealthCheck NodePort {port}: {why}"));
+            let failed = |reason| {
+                Status::internal(format!("failed to allocate requested HealthCheck NodePort {port}: {reason}"))
+            };
             self.check_port(port).map_err(failed)?;
             return Ok(Some(port));
         }
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_of_ports() {
+    fn parses_port_ranges() {
         let range = PortRange::parse("30000-32767").unwrap();
         assert_eq!(range.to_string(), "30000-32767");
         for _ in 0..100 {

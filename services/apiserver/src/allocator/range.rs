@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use rand::Rng as _;
 
 /// How many random addresses are tried before the range is scanned.
-const TRIES: usize = 64;
+const MAX_ATTEMPTS: usize = 64;
 
 /// The addresses of a network, excluding the network address and (IPv4) the broadcast address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl AddressRange {
         let reserved = (self.size / 16).clamp(16, 256).min(self.size);
         let mut random = rand::rng();
         if reserved < self.size {
-            for _ in 0..TRIES {
+            for _ in 0..MAX_ATTEMPTS {
                 let address = self.nth(random.random_range(reserved + 1..=self.size));
                 if !taken(address) {
                     return Some(address);
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_leaves_out_its_ends() {
+    fn excludes_network_and_broadcast_addresses() {
         let range = AddressRange::parse("10.96.0.0/16").unwrap();
         assert_eq!(range.to_string(), "10.96.0.0/16");
         for (address, inside) in [
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_free_is_found() {
+    fn picks_a_free_address() {
         let range = AddressRange::parse("10.0.0.0/29").unwrap();
         let free: IpAddr = "10.0.0.3".parse().unwrap();
         assert_eq!(range.pick(|address| address != free), Some(free));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn v6_works_too() {
+    fn supports_ipv6() {
         let range = AddressRange::parse("fd00::/112").unwrap();
         assert!(range.contains("fd00::1".parse().unwrap()) && range.contains("fd00::ffff".parse().unwrap()));
         assert_eq!(range.family(), "IPv6");

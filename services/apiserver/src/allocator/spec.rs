@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_field_fills_the_other() {
+    fn cluster_ip_and_cluster_ips_fill_each_other() {
         let mut service = json!({"spec": {"clusterIP": "10.0.0.1"}});
         normalise_cluster_ips(&mut service, None);
         assert_eq!(cluster_ips(&service), ["10.0.0.1"]);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_allocated_is_kept() {
+    fn update_preserves_allocations() {
         let old = json!({"spec": {"type": "NodePort", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"],
             "ports": [{"name": "a", "port": 80, "nodePort": 30001}]}});
         let mut new =

@@ -5,9 +5,9 @@
 pub(crate) enum Anonymous {
     /// Anonymous requests are rejected.
     #[default]
-    Nobody,
+    Disabled,
     /// All anonymous requests are accepted.
-    Everybody,
+    AllPaths,
     /// Only requests for these paths.
     At(Vec<String>),
 }
@@ -15,10 +15,10 @@ pub(crate) enum Anonymous {
 impl Anonymous {
     /// Whether this path allows anonymous requests.
     #[must_use]
-    pub(crate) fn may_ask(&self, path: &str) -> bool {
+    pub(crate) fn allows(&self, path: &str) -> bool {
         match self {
-            Self::Nobody => false,
-            Self::Everybody => true,
+            Self::Disabled => false,
+            Self::AllPaths => true,
             Self::At(paths) => paths.iter().any(|known| known == path),
         }
     }

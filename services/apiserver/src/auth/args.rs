@@ -14,11 +14,11 @@ impl TokenArgs {
             return Ok(Settings { jwt: self.issuer()?.into_iter().collect(), ..Settings::default() });
         };
         if self.names_issuer() {
-            let why = "authentication-config file and oidc-* flags are mutually exclusive";
-            return Err(Error::Flag(why.to_owned()));
+            let reason = "authentication-config file and oidc-* flags are mutually exclusive";
+            return Err(Error::Flag(reason.to_owned()));
         }
         let text = std::fs::read(path).map_err(|source| Error::Read { path: path.clone(), source })?;
-        Settings::parse(&text).map_err(|why| Error::File { path: path.clone(), why })
+        Settings::parse(&text).map_err(|reason| Error::File { path: path.clone(), reason })
     }
 
     /// The allowed token signing algorithms.
@@ -54,8 +54,8 @@ impl TokenArgs {
             if !self.names_issuer() {
                 return Ok(None);
             }
-            let why = "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set";
-            return Err(Error::Flag(why.to_owned()));
+            let reason = "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set";
+            return Err(Error::Flag(reason.to_owned()));
         };
         let claim = self.oidc_username_claim.clone().unwrap_or_else(|| "sub".to_owned());
         let prefix = match self.oidc_username_prefix.as_deref().unwrap_or_default() {

@@ -9,7 +9,7 @@ use super::anonymous::Anonymous;
 use super::bootstrap::BootstrapTokens;
 use super::certificate::CertificateAuthority;
 use super::front_proxy::FrontProxy;
-use super::remote::Remembered;
+use super::remote::CachedAuthenticator;
 use super::token_file::TokenFile;
 use super::websocket;
 use crate::contract::credentials::INVALID;
@@ -33,7 +33,7 @@ pub(crate) struct Authenticator {
     /// Bootstrap tokens, if enabled.
     pub(crate) bootstrap: Option<Arc<BootstrapTokens>>,
     /// Further token authenticators, in the order in which they are tried.
-    pub(crate) others: Vec<Arc<Remembered>>,
+    pub(crate) others: Vec<Arc<CachedAuthenticator>>,
     /// Which callers without credentials are `system:anonymous`.
     pub(crate) anonymous: Anonymous,
 }
@@ -52,7 +52,7 @@ impl Authenticator {
         {
             return Ok(authenticated(user));
         }
-        let mut refused = None;
+        let mut rejected = None;
         if let Some(authority) = &self.certificates
             && !credentials.certificates.is_empty()
         {
@@ -60,28 +60,28 @@ impl Authenticator {
                 // A user with an empty name is treated as no credential.
                 Ok(user) if user.name.is_empty() => {}
                 Ok(user) => return Ok(authenticated(user)),
-                Err(why) => refused = Some(why),
+                Err(reason) => rejected = Some(reason),
             }
         }
         if let Some(token) = credentials.bearer() {
             match self.token(token, &[]).await {
                 Ok(proven) => return Ok(authenticated(proven.user)),
-                Err(why) => refused = Some(why),
+                Err(reason) => rejected = Some(reason),
             }
         }
         match websocket::token(&credentials.protocols) {
             Ok(None) => {}
             Ok(Some(token)) => match self.token(&token, &[]).await {
                 Ok(proven) => return Ok(authenticated(proven.user)),
-                Err(why) => refused = Some(why),
+                Err(reason) => rejected = Some(reason),
             },
-            Err(why) => refused = Some(why.to_owned()),
+            Err(reason) => rejected = Some(reason.to_owned()),
         }
-        match refused {
-            None if self.anonymous.may_ask(path) => Ok(UserInfo::anonymous()),
+        match rejected {
+            None if self.anonymous.allows(path) => Ok(UserInfo::anonymous()),
             None => Err(Status::unauthorized("Unauthorized")),
-            Some(why) => {
-                tracing::debug!(%why, "authentication failed");
+            Some(reason) => {
+                tracing::debug!(%reason, "authentication failed");
                 Err(Status::unauthorized("Unauthorized"))
             }
         }
@@ -93,13 +93,13 @@ impl Authenticator {
         if let Some(user) = self.tokens.user(token).or_else(of_secret) {
             return agnostic(user, audiences, &self.audiences);
         }
-        let mut refusals = Vec::new();
+        let mut rejections = Vec::new();
         if let Some(tokens) = &self.service_accounts {
             match tokens.authenticate(token, audiences) {
                 Ok(proven) => return Ok(proven),
                 // The token is not this authenticator's, but another may accept it.
-                Err(why) if why == INVALID => {}
-                Err(why) => refusals.push(why),
+                Err(reason) if reason == INVALID => {}
+                Err(reason) => rejections.push(reason),
             }
         }
         let wanted = if audiences.is_empty() { &self.audiences } else { audiences };
@@ -107,10 +107,10 @@ impl Authenticator {
             match other.authenticate(token, wanted).await {
                 Ok(Some(proven)) => return Ok(proven),
                 Ok(None) => {}
-                Err(why) => refusals.push(why),
+                Err(reason) => rejections.push(reason),
             }
         }
-        Err(if refusals.is_empty() { INVALID.to_owned() } else { field::aggregate(&refusals) })
+        Err(if rejections.is_empty() { INVALID.to_owned() } else { field::aggregate(&rejections) })
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_absent_credentials_are_anonymous() {
-        let mut authenticator = Authenticator { anonymous: Anonymous::Everybody, ..Authenticator::default() };
+        let mut authenticator = Authenticator { anonymous: Anonymous::AllPaths, ..Authenticator::default() };
         assert_eq!(authenticator.authenticate(&Credentials::default(), "/").await.unwrap(), UserInfo::anonymous());
         assert_eq!(authenticator.authenticate(&with("Basic YTpi"), "/").await.unwrap(), UserInfo::anonymous());
         assert_eq!(authenticator.authenticate(&with("Bearer nope"), "/").await.unwrap_err().code(), 401);
@@ -151,9 +151,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_websockets_token_is_among_its_protocols() {
+    async fn reads_token_from_websocket_protocols() {
         let tokens = Arc::new(TokenFile::parse("token,admin,1").unwrap());
-        let authenticator = Authenticator { tokens, anonymous: Anonymous::Everybody, ..Authenticator::default() };
+        let authenticator = Authenticator { tokens, anonymous: Anonymous::AllPaths, ..Authenticator::default() };
         let offering = |encoded: &str| {
             let protocols = vec![format!("v5.channel.k8s.io, base64url.bearer.authorization.k8s.io.{encoded}")];
             Credentials { protocols, ..Credentials::default() }
@@ -164,50 +164,47 @@ mod tests {
 
     /// As upstream's `AuthenticatedGroupAdder`.
     #[test]
-    fn who_is_unauthenticated_elsewhere_is_so_here() {
+    fn proxied_unauthenticated_user_stays_unauthenticated() {
         let groups = |groups: &[&str]| authenticated(UserInfo::new("a", groups)).groups;
         assert_eq!(groups(&["g"]), ["g", AUTHENTICATED]);
         assert_eq!(groups(&[UNAUTHENTICATED]), [UNAUTHENTICATED]);
     }
 
     #[tokio::test]
-    async fn a_certificate_without_a_name_is_none() {
+    async fn rejects_certificate_without_common_name() {
         let key = rcgen::KeyPair::generate().unwrap();
         let mut params = rcgen::CertificateParams::new(["ops".to_owned()]).unwrap();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(rcgen::DnType::OrganizationName, "ops");
         let certificate = params.self_signed(&key).unwrap().der().clone();
         let authority = CertificateAuthority::new(std::slice::from_ref(&certificate)).unwrap();
-        let authenticator = Authenticator {
-            certificates: Some(authority),
-            anonymous: Anonymous::Everybody,
-            ..Authenticator::default()
-        };
-        let shown = |certificate| Credentials { certificates: vec![certificate], ..Credentials::default() };
-        assert_eq!(authenticator.authenticate(&shown(certificate), "/").await.unwrap(), UserInfo::anonymous());
-        let stranger = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap().cert.der().clone();
-        assert_eq!(authenticator.authenticate(&shown(stranger), "/").await.unwrap_err().code(), 401);
+        let authenticator =
+            Authenticator { certificates: Some(authority), anonymous: Anonymous::AllPaths, ..Authenticator::default() };
+        let rendered = |certificate| Credentials { certificates: vec![certificate], ..Credentials::default() };
+        assert_eq!(authenticator.authenticate(&rendered(certificate), "/").await.unwrap(), UserInfo::anonymous());
+        let untrusted = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap().cert.der().clone();
+        assert_eq!(authenticator.authenticate(&rendered(untrusted), "/").await.unwrap_err().code(), 401);
     }
 
     #[tokio::test]
-    async fn a_token_without_audiences_counts_for_our_own_only() {
+    async fn token_without_audiences_is_valid_only_for_the_api_server() {
         let tokens = Arc::new(TokenFile::parse("t,admin,1").unwrap());
         let audiences = vec!["https://kubernetes.default.svc".to_owned(), "api".to_owned()];
         let authenticator = Authenticator { tokens, audiences: audiences.clone(), ..Authenticator::default() };
-        let ask = async |wanted: &[&str]| {
+        let request = async |wanted: &[&str]| {
             let wanted: Vec<String> = wanted.iter().map(|audience| (*audience).to_owned()).collect();
             authenticator.token("t", &wanted).await.map(|proven| proven.audiences)
         };
-        assert_eq!(ask(&[]).await.unwrap(), audiences);
-        assert_eq!(ask(&["vault", "api"]).await.unwrap(), ["api"]);
-        assert_eq!(ask(&["vault"]).await.unwrap_err(), "invalid bearer token");
+        assert_eq!(request(&[]).await.unwrap(), audiences);
+        assert_eq!(request(&["vault", "api"]).await.unwrap(), ["api"]);
+        assert_eq!(request(&["vault"]).await.unwrap_err(), "invalid bearer token");
         assert!(authenticator.authenticate(&with("Bearer t"), "/").await.is_ok());
     }
 
     #[test]
     fn credentials_show_no_secrets() {
         let headers = vec![("X-Remote-User".to_owned(), "hidden-too".to_owned())];
-        let shown = format!("{:?}", Credentials { headers, ..with("Bearer hidden") });
-        assert!(!shown.contains("hidden"), "{shown}");
+        let rendered = format!("{:?}", Credentials { headers, ..with("Bearer hidden") });
+        assert!(!rendered.contains("hidden"), "{rendered}");
     }
 }

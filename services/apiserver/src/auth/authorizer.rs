@@ -19,7 +19,7 @@ use super::attributes::{Attributes, Decision, Verdict};
 use super::escalation::everything;
 use super::node::NodeAuthorizer;
 use super::rbac::{PolicyRule, Rbac};
-use super::webhook::{Question, Webhook};
+use super::webhook::{ReviewRequest, Webhook};
 use crate::contract::{Context, UserInfo};
 use crate::lookup_cache::Digest;
 
@@ -60,15 +60,15 @@ pub(crate) struct Decider {
     chain: Arc<Vec<Link>>,
     rbac: Arc<Rbac>,
     /// `None` if there are no webhooks.
-    said: Option<Arc<Mutex<WebhookDecisions>>>,
+    decisions: Option<Arc<Mutex<WebhookDecisions>>>,
 }
 
 /// The webhook decisions fetched for one `Decider`.
 #[derive(Default)]
 struct WebhookDecisions {
-    answers: Vec<(Arc<Webhook>, Digest, Decision)>,
+    fetched: Vec<(Arc<Webhook>, Digest, Decision)>,
     /// The webhook call that is needed before the operation can complete.
-    open: Option<(Arc<Webhook>, Question)>,
+    open: Option<(Arc<Webhook>, ReviewRequest)>,
 }
 
 /// A user's permissions in a namespace, as far as the authorizers can list them.
@@ -98,49 +98,49 @@ impl Authorizer {
 
     /// A `Decider` with no webhook decisions yet.
     #[must_use]
-    pub(crate) fn judge(&self) -> Decider {
+    pub(crate) fn decider(&self) -> Decider {
         let chain = self.chain.load_full();
-        let asks = chain.iter().any(|link| matches!(link.member, Member::Webhook(_)));
-        Decider { chain, rbac: self.rbac.clone(), said: asks.then(Arc::default) }
+        let has_webhooks = chain.iter().any(|link| matches!(link.member, Member::Webhook(_)));
+        Decider { chain, rbac: self.rbac.clone(), decisions: has_webhooks.then(Arc::default) }
     }
 
     /// Authorizes the caller. The first authorizer with an opinion decides; if none has one, the request is not
     /// allowed.
     pub(crate) async fn authorize(&self, context: &Context, attributes: &Attributes<'_>) -> Decision {
-        let judge = self.judge();
-        judge.settle(context.deadline, || judge.authorize(&context.user, attributes)).await
+        let decider = self.decider();
+        decider.settle(context.deadline, || decider.authorize(&context.user, attributes)).await
     }
 
     /// Like [`Self::authorize`], but returns the error for the caller unless the request is allowed.
     pub(crate) async fn require(&self, context: &Context, attributes: &Attributes<'_>) -> Result<(), Status> {
         let decision = self.authorize(context, attributes).await;
-        decision.refusal(&context.user, attributes).map_or(Ok(()), Err)
+        decision.rejection(&context.user, attributes).map_or(Ok(()), Err)
     }
 
     /// The permissions of `user` in `namespace`.
     #[must_use]
     pub(crate) fn rules_for(&self, user: &UserInfo, namespace: &str) -> Rules {
-        let mut told = Rules::default();
+        let mut resolved = Rules::default();
         for link in self.chain.load().iter() {
-            let silent = match &link.member {
+            let unsupported = match &link.member {
                 Member::AlwaysAllow => {
-                    told.rules.extend(everything());
+                    resolved.rules.extend(everything());
                     continue;
                 }
                 Member::Rbac(rbac) => {
                     let (rules, errors) = rbac.rules_for(user, namespace);
-                    told.rules.extend(rules);
-                    told.errors.extend(errors);
+                    resolved.rules.extend(rules);
+                    resolved.errors.extend(errors);
                     continue;
                 }
                 Member::Node(_) if user.node_name().is_some() => "node",
                 Member::Node(_) | Member::AlwaysDeny => continue,
                 Member::Webhook(_) => "webhook",
             };
-            told.incomplete = true;
-            told.errors.push(format!("{silent} authorizer does not support user rule resolution"));
+            resolved.incomplete = true;
+            resolved.errors.push(format!("{unsupported} authorizer does not support user rule resolution"));
         }
-        told
+        resolved
     }
 }
 
@@ -166,7 +166,7 @@ impl Decider {
                 Member::AlwaysDeny => Decision::no_opinion("Everything is forbidden."),
                 Member::Node(node) => node.authorize(user, attributes),
                 Member::Rbac(rbac) => rbac.authorize(user, attributes),
-                Member::Webhook(webhook) => self.said_by(webhook, user, attributes),
+                Member::Webhook(webhook) => self.decision_of(webhook, user, attributes),
             };
             if decision.verdict != Verdict::NoOpinion {
                 return decision;
@@ -183,7 +183,7 @@ impl Decider {
     /// Repeats `work`, which uses this decider or a clone of it, until no webhook call is pending.
     pub(crate) async fn settle<T>(&self, deadline: Instant, mut work: impl FnMut() -> T) -> T {
         loop {
-            let (webhook, question) = {
+            let (webhook, request) = {
                 let outcome = work();
                 match self.open() {
                     Some(open) => open,
@@ -191,35 +191,35 @@ impl Decider {
                 }
             };
             // Boxed, because it is rare and would otherwise enlarge every request's future.
-            let decision = Box::pin(webhook.ask(&question, deadline)).await;
-            if let Some(said) = &self.said {
-                said.lock().answers.push((webhook, question.key, decision));
+            let decision = Box::pin(webhook.call(&request, deadline)).await;
+            if let Some(decisions) = &self.decisions {
+                decisions.lock().fetched.push((webhook, request.key, decision));
             }
         }
     }
 
-    fn open(&self) -> Option<(Arc<Webhook>, Question)> {
-        self.said.as_ref()?.lock().open.take()
+    fn open(&self) -> Option<(Arc<Webhook>, ReviewRequest)> {
+        self.decisions.as_ref()?.lock().open.take()
     }
 
     /// The webhook's decision, or a denial until it has been called.
-    fn said_by(&self, webhook: &Arc<Webhook>, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
-        let question = match webhook.question(user, attributes) {
-            Ok(question) => question,
+    fn decision_of(&self, webhook: &Arc<Webhook>, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
+        let request = match webhook.review_request(user, attributes) {
+            Ok(request) => request,
             Err(decision) => return decision,
         };
-        let Some(said) = &self.said else { return Decision::deny("") };
-        let mut said = said.lock();
-        let known = said.answers.iter().find(|(by, key, _)| Arc::ptr_eq(by, webhook) && *key == question.key);
+        let Some(decisions) = &self.decisions else { return Decision::deny("") };
+        let mut decisions = decisions.lock();
+        let known = decisions.fetched.iter().find(|(by, key, _)| Arc::ptr_eq(by, webhook) && *key == request.key);
         if let Some((_, _, decision)) = known {
             return decision.clone();
         }
-        if let Some(decision) = webhook.remembered(&question) {
-            said.answers.push((webhook.clone(), question.key, decision.clone()));
+        if let Some(decision) = webhook.cached(&request) {
+            decisions.fetched.push((webhook.clone(), request.key, decision.clone()));
             return decision;
         }
         // Make one call at a time, because its result may make later ones unnecessary.
-        said.open.get_or_insert_with(|| (webhook.clone(), question));
+        decisions.open.get_or_insert_with(|| (webhook.clone(), request));
         Decision::deny("")
     }
 }
@@ -235,7 +235,7 @@ impl fmt::Debug for Decider {
 impl Decision {
     /// The error for the caller unless the request is allowed. An authorizer failure is not reported as Forbidden.
     #[must_use]
-    pub(crate) fn refusal(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Option<Status> {
+    pub(crate) fn rejection(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Option<Status> {
         match &self.error {
             _ if self.allowed() => None,
             Some(error) => Some(Status::internal(error)),
@@ -247,21 +247,21 @@ impl Decision {
 /// The Forbidden error for `attributes`, with upstream's message.
 #[must_use]
 pub(crate) fn forbidden(user: &UserInfo, attributes: &Attributes<'_>, reason: &str) -> Status {
-    let who = quote(&user.name);
+    let username = quote(&user.name);
     let verb = attributes.verb;
     let mut message = if attributes.is_resource {
         let resource = match attributes.subresource {
             "" => attributes.resource.to_owned(),
             sub => format!("{}/{sub}", attributes.resource),
         };
-        let place = match attributes.namespace {
+        let scope = match attributes.namespace {
             "" => "at the cluster scope".to_owned(),
             namespace => format!("in the namespace {}", quote(namespace)),
         };
         let (resource, group) = (quote(&resource), quote(attributes.group));
-        format!("User {who} cannot {verb} resource {resource} in API group {group} {place}")
+        format!("User {username} cannot {verb} resource {resource} in API group {group} {scope}")
     } else {
-        format!("User {who} cannot {verb} path {}", quote(attributes.path))
+        format!("User {username} cannot {verb} path {}", quote(attributes.path))
     };
     // Escape anything that a browser could interpret as markup.
     message = message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");

@@ -20,7 +20,7 @@ const GROUP: &str = "system:bootstrappers";
 /// The lengths of a token's ID and secret.
 const LENGTHS: [usize; 2] = [6, 16];
 /// The maximum length of an extra group's name after the common prefix.
-const LONGEST: usize = 256;
+const MAX_GROUP_LENGTH: usize = 256;
 
 /// The bootstrap token authenticator.
 pub(crate) struct BootstrapTokens {
@@ -46,9 +46,12 @@ impl BootstrapTokens {
             String::from_utf8(value).unwrap_or_default()
         };
         // Compare digests, so that timing reveals nothing about the secret.
-        let is_it = Sha256::digest(data("token-secret")) == Sha256::digest(secret) && data("token-id") == id;
+        let matches = Sha256::digest(data("token-secret")) == Sha256::digest(secret) && data("token-id") == id;
         let is_usable = stored["type"] == TYPE && !meta::is_deleting(&stored);
-        if !is_it || !is_usable || data("usage-bootstrap-authentication") != "true" || has_expired(&data("expiration"))
+        if !matches
+            || !is_usable
+            || data("usage-bootstrap-authentication") != "true"
+            || has_expired(&data("expiration"))
         {
             return None;
         }
@@ -77,7 +80,7 @@ fn has_expired(expiration: &str) -> bool {
 fn is_group(name: &str) -> bool {
     let Some(rest) = name.strip_prefix(GROUP).and_then(|rest| rest.strip_prefix(':')) else { return false };
     let is_letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    rest.len() <= LONGEST
+    rest.len() <= MAX_GROUP_LENGTH
         && rest.bytes().next_back().is_some_and(is_letter)
         && rest.bytes().all(|byte| is_letter(byte) || matches!(byte, b':' | b'-'))
 }
@@ -109,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_the_user_that_its_secret_says() {
+    fn token_maps_to_the_user_of_its_secret() {
         let known = user(&json!({}), "abcdef.0123456789abcdef").unwrap();
         assert_eq!(known, UserInfo::new("system:bootstrap:abcdef", &[GROUP, "system:bootstrappers:nodes"]));
         let plain = user(&json!({"auth-extra-groups": "", "expiration": ""}), "abcdef.0123456789abcdef").unwrap();
@@ -117,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_nobody() {
+    fn rejects_invalid_tokens() {
         for token in
             ["abcdef.0123456789abcdee", "abcdeg.0123456789abcdef", "abcdef.", "abcdef", "ABCDEF.0123456789abcdef"]
         {

@@ -12,13 +12,13 @@ use super::authenticator::Authenticator;
 use super::authorizer::Authorizer;
 use super::bootstrap::BootstrapTokens;
 use super::certificate::CertificateAuthority;
-use super::chain::{self, Materials};
+use super::chain::{self, Dependencies};
 use super::front_proxy::FrontProxy;
 use super::node::NodeAuthorizer;
-use super::oidc::{self, Own, Settings};
+use super::oidc::{self, ServerSettings, Settings};
 use super::policy;
 use super::rbac::Rbac;
-use super::remote::Remembered;
+use super::remote::CachedAuthenticator;
 use super::token_file::TokenFile;
 use super::token_webhook::TokenWebhook;
 use crate::config::Config;
@@ -29,7 +29,7 @@ use crate::tokens::flags::{audiences, verifying_keys};
 use crate::webhooks::{Clients, Remote};
 
 /// How long the result for an issuer's token is cached.
-const KNOWN: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// The authenticator and the authorizer.
 #[derive(Clone)]
@@ -53,8 +53,8 @@ pub(crate) fn build(
     let rules = policy::node_rules();
     let node = Arc::new(NodeAuthorizer::new(reader.clone(), registry, rules));
     let rbac = Rbac::new(reader.clone(), registry).ok_or_else(|| Error::Kind("roles or of their bindings".into()))?;
-    let materials = Materials { node, rbac: Arc::new(rbac), clients: clients.clone() };
-    let authorizer = chain::build(&config.authorization, materials, tasks)?;
+    let dependencies = Dependencies { node, rbac: Arc::new(rbac), clients: clients.clone() };
+    let authorizer = chain::build(&config.authorization, dependencies, tasks)?;
 
     let settings = config.tokens.settings()?;
     let anonymous = anonymous(config, &settings)?;
@@ -96,41 +96,48 @@ pub(crate) fn build(
 fn anonymous(config: &Config, settings: &Settings) -> Result<Anonymous, Error> {
     let flag = match (&settings.anonymous, config.anonymous_auth) {
         (Some(_), Some(_)) => {
-            let why = "--anonymous-auth flag cannot be set when anonymous field is configured in authentication configuration file";
-            return Err(Error::Flag(format!("anonymous: Forbidden: {why}")));
+            let reason = "--anonymous-auth flag cannot be set when anonymous field is configured in authentication configuration file";
+            return Err(Error::Flag(format!("anonymous: Forbidden: {reason}")));
         }
-        (Some(said), None) => return Ok(said.into()),
+        (Some(configured), None) => return Ok(configured.into()),
         (None, flag) => flag.unwrap_or(true),
     };
     if flag && config.authorization.authorization_mode.iter().any(|mode| mode == "AlwaysAllow") {
         tracing::warn!("anonymous authentication disabled: not allowed with --authorization-mode=AlwaysAllow");
-        return Ok(Anonymous::Nobody);
+        return Ok(Anonymous::Disabled);
     }
-    Ok(if flag { Anonymous::Everybody } else { Anonymous::Nobody })
+    Ok(if flag { Anonymous::AllPaths } else { Anonymous::Disabled })
 }
 
 /// The OpenID Connect authenticator, if issuers can be configured.
-fn issuers(config: &Config, settings: Settings, tasks: &Tasks, server: &str) -> Result<Option<Arc<Remembered>>, Error> {
+fn issuers(
+    config: &Config,
+    settings: Settings,
+    tasks: &Tasks,
+    server: &str,
+) -> Result<Option<Arc<CachedAuthenticator>>, Error> {
     let file = &config.tokens.authentication_config;
     if settings.jwt.is_empty() && file.is_none() {
         return Ok(None);
     }
-    let own = Own {
+    let own = ServerSettings {
         issuers: config.service_account_issuer.clone(),
         audiences: audiences(config),
         algorithms: config.tokens.algorithms()?,
         server: server.to_owned(),
     };
-    let (issuers, keeper) = oidc::believe(settings, file.as_deref(), own).map_err(|why| match file {
-        Some(path) => Error::File { path: path.clone(), why: format!("invalid authentication configuration: {why}") },
-        None => Error::Flag(format!("invalid authentication configuration: {why}")),
+    let (issuers, reloader) = oidc::trust(settings, file.as_deref(), own).map_err(|reason| match file {
+        Some(path) => {
+            Error::File { path: path.clone(), reason: format!("invalid authentication configuration: {reason}") }
+        }
+        None => Error::Flag(format!("invalid authentication configuration: {reason}")),
     })?;
-    tasks.spawn_until_shutdown("authentication configuration", OnPanic::Shutdown, keeper.run());
-    Ok(Some(Arc::new(Remembered::new(issuers, KNOWN, Duration::ZERO))))
+    tasks.spawn_until_shutdown("authentication configuration", OnPanic::Shutdown, reloader.run());
+    Ok(Some(Arc::new(CachedAuthenticator::new(issuers, CACHE_TTL, Duration::ZERO))))
 }
 
 /// The token authentication webhook, if configured.
-fn webhook(config: &Config, clients: &Clients) -> Result<Option<Arc<Remembered>>, Error> {
+fn webhook(config: &Config, clients: &Clients) -> Result<Option<Arc<CachedAuthenticator>>, Error> {
     let args = &config.tokens;
     let Some(path) = &args.authentication_token_webhook_config_file else { return Ok(None) };
     let webhook = TokenWebhook {
@@ -139,8 +146,8 @@ fn webhook(config: &Config, clients: &Clients) -> Result<Option<Arc<Remembered>>
         audiences: audiences(config),
         pause: Duration::from_millis(500),
     };
-    let life = args.authentication_token_webhook_cache_ttl;
-    Ok(Some(Arc::new(Remembered::new(Arc::new(webhook), life, life))))
+    let ttl = args.authentication_token_webhook_cache_ttl;
+    Ok(Some(Arc::new(CachedAuthenticator::new(Arc::new(webhook), ttl, ttl))))
 }
 
 #[cfg(test)]
@@ -151,12 +158,12 @@ mod tests {
 
     /// As upstream's `BuiltInAuthenticationOptions.ApplyAuthorization`.
     #[test]
-    fn nobody_without_credentials_may_do_everything() {
+    fn always_allow_disables_anonymous_access() {
         let of = |flags: &[&str]| {
             let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
             anonymous(&config, &Settings::default()).unwrap()
         };
-        assert_eq!(of(&["--authorization-mode=RBAC"]), Anonymous::Everybody);
-        assert_eq!(of(&["--authorization-mode=RBAC,AlwaysAllow", "--anonymous-auth=true"]), Anonymous::Nobody);
+        assert_eq!(of(&["--authorization-mode=RBAC"]), Anonymous::AllPaths);
+        assert_eq!(of(&["--authorization-mode=RBAC,AlwaysAllow", "--anonymous-auth=true"]), Anonymous::Disabled);
     }
 }

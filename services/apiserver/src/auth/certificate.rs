@@ -24,12 +24,12 @@ use crate::contract::user::extra;
 use crate::lookup_cache::LookupCache;
 
 /// The number of verified chains to cache, which exceeds the node count of a large cluster.
-const REMEMBERED: usize = 16_384;
+const MAX_CACHED: usize = 16_384;
 
 /// Verifies chains against the CAs in a file such as `--client-ca-file`. The file is reloaded when it changes.
 #[derive(Clone)]
 pub(crate) struct CertificateAuthority {
-    judge: Arc<Reloading<ChainVerifier>>,
+    chain_verifier: Arc<Reloading<ChainVerifier>>,
 }
 
 /// The verification state for one set of CAs.
@@ -38,15 +38,15 @@ struct ChainVerifier {
     roots: Vec<(CertificateDer<'static>, i64)>,
     verifier: Arc<dyn ClientCertVerifier>,
     /// Verified chains by digest. The cache belongs to these CAs, so entries are invalidated only by expiry.
-    proven: LookupCache<Proven>,
+    verified: LookupCache<VerifiedChain>,
 }
 
 /// The cached result of verifying a chain.
 #[derive(Clone)]
-struct Proven {
+struct VerifiedChain {
     user: UserInfo,
     /// From verification until the earliest certificate expiry, in seconds since the epoch.
-    good: RangeInclusive<i64>,
+    valid: RangeInclusive<i64>,
 }
 
 impl CertificateAuthority {
@@ -59,14 +59,16 @@ impl CertificateAuthority {
             let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
             ChainVerifier::new(&roots.map_err(|error| bad(format!("{error:?}")))?).map_err(bad)
         };
-        Ok(Self { judge: Reloading::new(vec![path.to_owned()], make)? })
+        Ok(Self { chain_verifier: Reloading::new(vec![path.to_owned()], make)? })
     }
 
     /// Trusts a fixed set of CAs.
     #[cfg(test)]
     pub(crate) fn new(roots: &[CertificateDer<'static>]) -> Result<Self, Error> {
         let roots = roots.to_vec();
-        Ok(Self { judge: Reloading::new(Vec::new(), move || ChainVerifier::new(&roots).map_err(Error::Certificate))? })
+        Ok(Self {
+            chain_verifier: Reloading::new(Vec::new(), move || ChainVerifier::new(&roots).map_err(Error::Certificate))?,
+        })
     }
 
     /// Verifies the chain and returns its user.
@@ -75,17 +77,17 @@ impl CertificateAuthority {
     }
 
     fn authenticate_at(&self, chain: &[CertificateDer<'_>], now: i64) -> Result<UserInfo, String> {
-        let (judge, digest) = (self.judge.get(), digest(chain));
-        if let Some(proven) = judge.proven.get(&digest).filter(|proven| proven.good.contains(&now)) {
-            return Ok(proven.user);
+        let (chain_verifier, digest) = (self.chain_verifier.get(), digest(chain));
+        if let Some(verified) = chain_verifier.verified.get(&digest).filter(|verified| verified.valid.contains(&now)) {
+            return Ok(verified.user);
         }
-        judge.verify_at(chain, now)?;
+        chain_verifier.verify_at(chain, now)?;
         let leaf = chain.first().ok_or("no certificate")?;
         let user = user_of(leaf)?;
         // A chain whose expiry cannot be read is verified every time.
         if let Some(end) = end(chain) {
-            let good = now..=end.min(judge.next_end(now));
-            judge.proven.keep(digest, Proven { user: user.clone(), good });
+            let valid = now..=end.min(chain_verifier.next_expiry(now));
+            chain_verifier.verified.keep(digest, VerifiedChain { user: user.clone(), valid });
         }
         Ok(user)
     }
@@ -96,11 +98,11 @@ impl ChainVerifier {
         let end = |root: &CertificateDer<'_>| Peer::from_certificate(root).map_or(i64::MAX, |peer| peer.not_after);
         let roots: Vec<_> = roots.iter().map(|root| (root.clone(), end(root))).collect();
         let verifier = verifier(roots.iter().map(|(root, _)| root))?;
-        Ok(Self { roots, verifier, proven: LookupCache::new(REMEMBERED) })
+        Ok(Self { roots, verifier, verified: LookupCache::new(MAX_CACHED) })
     }
 
     /// The next expiry of a CA.
-    fn next_end(&self, now: i64) -> i64 {
+    fn next_expiry(&self, now: i64) -> i64 {
         self.roots.iter().map(|(_, end)| *end).filter(|end| now <= *end).min().unwrap_or(i64::MAX)
     }
 
@@ -188,7 +190,7 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
 ";
 
     #[test]
-    fn a_certificates_holder_is_the_same_as_at_every_door() {
+    fn certificate_identity_is_the_same_on_all_listeners() {
         let certificate = CertificateDer::from_pem_slice(TWO_NAMES.as_bytes()).unwrap();
         let user = user_of(&certificate).unwrap();
         assert_eq!((user.name.as_str(), user.groups.as_slice()), ("admin", &["ops".to_owned()][..]));
@@ -230,34 +232,34 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
     }
 
     #[tokio::test]
-    async fn another_ca_in_the_file_counts_and_the_old_one_does_not() {
+    async fn reloads_the_ca_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("ca.crt");
         let ((old, before), (new, after)) = (signed(), signed());
         std::fs::write(&file, old.pem()).unwrap();
         let authority = CertificateAuthority::from_file(&file).unwrap();
-        let is_believed =
+        let is_trusted =
             |leaf: &CertificateDer<'static>| authority.authenticate_at(slice::from_ref(leaf), END - 10).is_ok();
-        assert!(is_believed(&before) && !is_believed(&after));
+        assert!(is_trusted(&before) && !is_trusted(&after));
         std::fs::write(&file, new.pem()).unwrap();
-        poll::holds("the new CA", || is_believed(&after)).await.unwrap();
-        assert!(!is_believed(&before), "it was remembered");
+        poll::holds("the new CA", || is_trusted(&after)).await.unwrap();
+        assert!(!is_trusted(&before), "it was remembered");
     }
 
     #[test]
-    fn who_was_believed_is_not_when_the_certificate_has_ended() {
+    fn cached_certificate_expires() {
         let (authority, alice) = alice();
         let chain = [alice];
         for time in [END - 10, END - 5, END] {
             assert_eq!(authority.authenticate_at(&chain, time).unwrap().name, "alice");
         }
-        assert_eq!(authority.judge.get().proven.count(), 1);
+        assert_eq!(authority.chain_verifier.get().verified.count(), 1);
         assert!(authority.authenticate_at(&chain, END + 1).is_err());
     }
 
     /// As Go's `Certificate.Verify`, which checks the whole chain.
     #[test]
-    fn a_ca_vouches_as_long_as_it_lasts() {
+    fn cached_chain_expires_with_its_ca() {
         const YEAR: i64 = 365 * 24 * 60 * 60;
         let (root, alice) = signed_until(2029);
         let (authority, chain) = (CertificateAuthority::new(&[root.der().clone()]).unwrap(), [alice]);
@@ -266,7 +268,7 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
     }
 
     #[test]
-    fn who_was_believed_vouches_for_no_other_certificate() {
+    fn cached_chain_does_not_validate_other_certificates() {
         let (authority, certificate) = alice();
         assert!(authority.authenticate_at(slice::from_ref(&certificate), END - 10).is_ok());
         // The last byte belongs to the signature.

@@ -16,10 +16,10 @@ use crate::error::Error;
 use crate::webhooks::Clients;
 
 /// How often the file is polled.
-const RHYTHM: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dependencies for building authorizers.
-pub(crate) struct Materials {
+pub(crate) struct Dependencies {
     /// The node authorizer.
     pub(crate) node: Arc<NodeAuthorizer>,
     /// The RBAC authorizer.
@@ -29,9 +29,9 @@ pub(crate) struct Materials {
 }
 
 /// Keeps the chain in sync with its file.
-struct Following {
+struct Reloader {
     path: PathBuf,
-    materials: Materials,
+    dependencies: Dependencies,
     authorizer: Authorizer,
     /// The file's contents when it was last read, or the read error.
     text: Result<Vec<u8>, String>,
@@ -42,21 +42,21 @@ struct Following {
 }
 
 /// Builds the chain that the flags or the file specify.
-pub(crate) fn build(args: &AuthorizationArgs, materials: Materials, tasks: &Tasks) -> Result<Authorizer, Error> {
+pub(crate) fn build(args: &AuthorizationArgs, dependencies: Dependencies, tasks: &Tasks) -> Result<Authorizer, Error> {
     let Some(path) = &args.authorization_config else {
         let configuration = Configuration::of_flags(args).map_err(Error::Flag)?;
-        let chain = materials.chain(&configuration).map_err(Error::Flag)?;
-        return Ok(Authorizer::new(chain, materials.rbac));
+        let chain = dependencies.chain(&configuration).map_err(Error::Flag)?;
+        return Ok(Authorizer::new(chain, dependencies.rbac));
     };
-    let following = Following::new(path.clone(), materials)?;
-    let authorizer = following.authorizer.clone();
-    tasks.spawn_until_shutdown("authorization configuration", OnPanic::Shutdown, following.run());
+    let reloader = Reloader::new(path.clone(), dependencies)?;
+    let authorizer = reloader.authorizer.clone();
+    tasks.spawn_until_shutdown("authorization configuration", OnPanic::Shutdown, reloader.run());
     Ok(authorizer)
 }
 
 // === impl Materials ===
 
-impl Materials {
+impl Dependencies {
     fn chain(&self, configuration: &Configuration) -> Result<Vec<Link>, String> {
         let link = |entry: &Entry| -> Result<Link, String> {
             let member = match (entry.kind.as_str(), &entry.webhook) {
@@ -75,33 +75,33 @@ impl Materials {
 
 // === impl Following ===
 
-impl Following {
-    fn new(path: PathBuf, materials: Materials) -> Result<Self, Error> {
+impl Reloader {
+    fn new(path: PathBuf, dependencies: Dependencies) -> Result<Self, Error> {
         let text = std::fs::read(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
-        let read = Configuration::read(&text).and_then(|read| materials.chain(&read).map(|chain| (read, chain)));
-        let (configuration, chain) = read.map_err(|why| Error::File { path: path.clone(), why })?;
+        let read = Configuration::read(&text).and_then(|read| dependencies.chain(&read).map(|chain| (read, chain)));
+        let (configuration, chain) = read.map_err(|reason| Error::File { path: path.clone(), reason })?;
         let types = configuration.authorizers.iter().map(|entry| entry.kind.clone());
         let types = types.filter(|kind| kind != WEBHOOK).collect();
-        let authorizer = Authorizer::new(chain, materials.rbac.clone());
-        Ok(Self { path, materials, authorizer, text: Ok(text), configuration, types })
+        let authorizer = Authorizer::new(chain, dependencies.rbac.clone());
+        Ok(Self { path, dependencies, authorizer, text: Ok(text), configuration, types })
     }
 
     async fn run(mut self) {
         loop {
-            tokio::time::sleep(RHYTHM).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let text = tokio::fs::read(&self.path).await;
-            self.look(text.map_err(|error| error.to_string()));
+            self.reload(text.map_err(|error| error.to_string()));
         }
     }
 
     /// Applies the file's current contents. If they are invalid, the chain stays unchanged.
-    fn look(&mut self, text: Result<Vec<u8>, String>) {
+    fn reload(&mut self, text: Result<Vec<u8>, String>) {
         if text == self.text {
             return;
         }
         let outcome = match &text {
             Ok(text) => self.take(text),
-            Err(why) => Err(why.clone()),
+            Err(reason) => Err(reason.clone()),
         };
         self.text = text;
         let path = self.path.display();
@@ -110,8 +110,8 @@ impl Following {
                 tracing::info!(%path, "reloaded the authorization configuration");
                 "success"
             }
-            Err(why) => {
-                tracing::error!(%path, %why, "invalid authorization configuration; keeping the previous one");
+            Err(reason) => {
+                tracing::error!(%path, %reason, "invalid authorization configuration; keeping the previous one");
                 "failure"
             }
         };
@@ -133,7 +133,7 @@ impl Following {
             ));
         }
         if configuration != self.configuration {
-            self.authorizer.replace(self.materials.chain(&configuration)?);
+            self.authorizer.replace(self.dependencies.chain(&configuration)?);
             self.configuration = configuration;
         }
         Ok(())
@@ -160,29 +160,29 @@ mod tests {
 
     /// Based on upstream's `reloadableAuthorizerResolver`: an invalid file changes nothing.
     #[test]
-    fn the_chain_follows_its_file() {
+    fn reloads_the_chain_from_its_file() {
         let (reader, registry): (Arc<dyn Reader>, _) = (Objects::of(Vec::new()), Registry::builtin());
-        let materials = Materials {
+        let dependencies = Dependencies {
             node: Arc::new(NodeAuthorizer::new(reader.clone(), registry, policy::node_rules())),
             rbac: Arc::new(Rbac::new(reader.clone(), registry).unwrap()),
             clients: Clients::new(reader),
         };
         let path = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(path.path(), file(&["RBAC"])).unwrap();
-        let mut following = Following::new(path.path().to_owned(), materials).unwrap();
-        let authorizer = following.authorizer.clone();
+        let mut reloader = Reloader::new(path.path().to_owned(), dependencies).unwrap();
+        let authorizer = reloader.authorizer.clone();
         let get = Attributes::resource("get", "", "pods");
-        let may = || authorizer.judge().authorize(&UserInfo::new("alice", &[]), &get).allowed();
+        let may = || authorizer.decider().authorize(&UserInfo::new("alice", &[]), &get).allowed();
         assert!(!may());
-        following.look(Ok(file(&["RBAC", "AlwaysAllow"])));
+        reloader.reload(Ok(file(&["RBAC", "AlwaysAllow"])));
         assert!(may());
         for wrong in [Ok(file(&["AlwaysDeny"])), Ok(file(&["Node", "RBAC"])), Ok(b"{".to_vec()), Err("gone".to_owned())]
         {
-            following.look(wrong);
+            reloader.reload(wrong);
             assert!(may());
         }
-        following.look(Ok(file(&["RBAC", "AlwaysDeny"])));
-        let decision = authorizer.judge().authorize(&UserInfo::new("alice", &[]), &get);
+        reloader.reload(Ok(file(&["RBAC", "AlwaysDeny"])));
+        let decision = authorizer.decider().authorize(&UserInfo::new("alice", &[]), &get);
         assert_eq!((decision.allowed(), decision.reason.as_str()), (false, "alwaysdeny: Everything is forbidden."));
     }
 }

@@ -49,16 +49,16 @@ pub(crate) struct Entry {
 pub(crate) struct Hook {
     /// The cache TTL for authorized responses.
     #[serde(rename = "authorizedTTL")]
-    pub(crate) authorized_ttl: Length,
+    pub(crate) authorized_ttl: Nanoseconds,
     /// Whether authorized responses are cached.
     pub(crate) cache_authorized_requests: bool,
     /// The cache TTL for other responses.
     #[serde(rename = "unauthorizedTTL")]
-    pub(crate) unauthorized_ttl: Length,
+    pub(crate) unauthorized_ttl: Nanoseconds,
     /// Whether other responses are cached.
     pub(crate) cache_unauthorized_requests: bool,
     /// The timeout for one attempt.
-    pub(crate) timeout: Length,
+    pub(crate) timeout: Nanoseconds,
     /// `v1` or `v1beta1`.
     pub(crate) subject_access_review_version: String,
     /// The review version that the conditions are written for: `v1`.
@@ -92,7 +92,7 @@ pub(crate) struct MatchCondition {
 
 /// A duration in nanoseconds, written in Go's notation in files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Length(i64);
+pub(crate) struct Nanoseconds(i64);
 
 // === impl Configuration ===
 
@@ -106,7 +106,7 @@ impl Configuration {
                 (&mut hook.authorized_ttl, default.authorized_ttl),
                 (&mut hook.unauthorized_ttl, default.unauthorized_ttl),
             ] {
-                if *ttl == Length::default() {
+                if *ttl == Nanoseconds::default() {
                     *ttl = default;
                 }
             }
@@ -136,8 +136,8 @@ impl Configuration {
         if modes.iter().enumerate().any(|(index, mode)| modes[..index].contains(mode)) {
             return Err(format!("authorization-mode {} has mode specified more than once", quoted_list(modes)));
         }
-        let asks = modes.iter().any(|mode| mode == WEBHOOK);
-        match (&args.authorization_webhook_config_file, asks) {
+        let requests = modes.iter().any(|mode| mode == WEBHOOK);
+        match (&args.authorization_webhook_config_file, requests) {
             (None, true) => {
                 return Err("authorization-mode Webhook's authorization config file not passed".to_owned());
             }
@@ -159,11 +159,11 @@ impl Configuration {
 impl Default for Hook {
     fn default() -> Self {
         Self {
-            authorized_ttl: Length(300 * SECOND),
+            authorized_ttl: Nanoseconds(300 * SECOND),
             cache_authorized_requests: true,
-            unauthorized_ttl: Length(30 * SECOND),
+            unauthorized_ttl: Nanoseconds(30 * SECOND),
             cache_unauthorized_requests: true,
-            timeout: Length::default(),
+            timeout: Nanoseconds::default(),
             subject_access_review_version: String::new(),
             match_condition_subject_access_review_version: String::new(),
             failure_policy: String::new(),
@@ -182,7 +182,7 @@ impl Hook {
             cache_authorized_requests: !yes.is_zero(),
             unauthorized_ttl: no.into(),
             cache_unauthorized_requests: !no.is_zero(),
-            timeout: Length(30 * SECOND),
+            timeout: Nanoseconds(30 * SECOND),
             subject_access_review_version: args.authorization_webhook_version.clone(),
             failure_policy: "NoOpinion".to_owned(),
             connection_info: ConnectionInfo {
@@ -202,7 +202,7 @@ impl Hook {
 
 // === impl Length ===
 
-impl Length {
+impl Nanoseconds {
     /// Converts to a `Duration`. Negative values become zero.
     #[must_use]
     pub(crate) fn time(self) -> Duration {
@@ -210,13 +210,13 @@ impl Length {
     }
 }
 
-impl From<Duration> for Length {
+impl From<Duration> for Nanoseconds {
     fn from(time: Duration) -> Self {
         Self(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
     }
 }
 
-impl<'de> Deserialize<'de> for Length {
+impl<'de> Deserialize<'de> for Nanoseconds {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         duration::parse(&text).map(Self).map_err(D::Error::custom)

@@ -60,14 +60,14 @@ impl Guard<'_> {
             errors.extend(self.admin_access(claim, &at).await);
         }
         if new["allocation"] != old["allocation"] || new["reservedFor"] != old["reservedFor"] {
-            errors.extend(self.binding().await.map(|why| field::forbidden(&allocation, why)));
+            errors.extend(self.binding().await.map(|reason| field::forbidden(&allocation, reason)));
         }
         // Removing an allocation also removes its device statuses, without a per-driver check.
         if !new["allocation"].is_null() {
             let is_local = runs_at(&self.context.user, &new["allocation"]);
             for driver in changed_drivers(new, old) {
-                let refusal = self.driver(driver, is_local).await;
-                errors.extend(refusal.map(|why| field::forbidden(&Path::new("status").child("devices"), why)));
+                let rejection = self.driver(driver, is_local).await;
+                errors.extend(rejection.map(|reason| field::forbidden(&Path::new("status").child("devices"), reason)));
             }
         }
         errors
@@ -77,14 +77,14 @@ impl Guard<'_> {
         match self.is_for_admins(meta::namespace(object)).await {
             Ok(true) => None,
             Ok(false) => {
-                let why = format!(
+                let reason = format!(
                     "admin access to devices requires the `{ADMIN_LABEL}: true` label on the containing namespace"
                 );
-                Some(field::forbidden(at, why))
+                Some(field::forbidden(at, reason))
             }
             Err(status) => {
-                let why = format!("could not retrieve namespace to verify admin access: {}", status.message);
-                Some(field::internal(at, why))
+                let reason = format!("could not retrieve namespace to verify admin access: {}", status.message);
+                Some(field::internal(at, reason))
             }
         }
     }
@@ -98,11 +98,11 @@ impl Guard<'_> {
     /// Why the caller may not allocate and reserve. Devices are cluster-scoped, so a namespaced permission is not
     /// enough.
     async fn binding(&self) -> Option<String> {
-        let question = Attributes { subresource: "binding", ..Attributes::of(&self.context.info).named("", "") };
-        let (verb, why) = (question.verb, self.refusal(&question).await?);
+        let access = Attributes { subresource: "binding", ..Attributes::of(&self.context.info).named("", "") };
+        let (verb, reason) = (access.verb, self.rejection(&access).await?);
         Some(format!(
             "changing status.allocation or status.reservedFor requires resource=\"resourceclaims/binding\", \
-             verb=\"{verb}\" permission: {why}"
+             verb=\"{verb}\" permission: {reason}"
         ))
     }
 
@@ -113,23 +113,24 @@ impl Guard<'_> {
         let verbs: Vec<_> = reaches.iter().map(|reach| format!("{reach}:{}", info.verb)).collect();
         let mut first = None;
         for verb in &verbs {
-            let why = self.refusal(&Attributes { verb, subresource: "driver", name, ..Attributes::of(info) }).await?;
-            first.get_or_insert(why);
+            let reason =
+                self.rejection(&Attributes { verb, subresource: "driver", name, ..Attributes::of(info) }).await?;
+            first.get_or_insert(reason);
         }
-        let (verbs, why) = (verbs.join(" "), first?);
+        let (verbs, reason) = (verbs.join(" "), first?);
         Some(format!(
-            "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{verbs}]\" permission: {why}"
+            "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{verbs}]\" permission: {reason}"
         ))
     }
 
-    async fn refusal(&self, question: &Attributes<'_>) -> Option<String> {
-        let decision = self.authorizer.authorize(self.context, question).await;
+    async fn rejection(&self, access: &Attributes<'_>) -> Option<String> {
+        let decision = self.authorizer.authorize(self.context, access).await;
         if decision.allowed() {
             return None;
         }
         let reasons: Vec<_> =
-            decision.error.into_iter().chain([decision.reason]).filter(|why| !why.is_empty()).collect();
-        Some(forbidden(&self.context.user, question, &reasons.join(": ")).message)
+            decision.error.into_iter().chain([decision.reason]).filter(|reason| !reason.is_empty()).collect();
+        Some(forbidden(&self.context.user, access, &reasons.join(": ")).message)
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Write<'a> {
 }
 
 /// Rejects a write that would grant more permissions than the user holds. Only the four RBAC resources are checked.
-pub(crate) fn check(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
+pub(crate) fn check(decider: &Decider, write: &Write<'_>) -> Result<(), Status> {
     if write.user.is_privileged() {
         return Ok(());
     }
@@ -41,18 +41,19 @@ pub(crate) fn check(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
     {
         return Ok(());
     }
-    if write.resource.ends_with("roles") { check_role(judge, write) } else { check_binding(judge, write) }
+    if write.resource.ends_with("roles") { check_role(decider, write) } else { check_binding(decider, write) }
 }
 
-fn check_role(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
+fn check_role(decider: &Decider, write: &Write<'_>) -> Result<(), Status> {
     let escalate = Attributes::resource("escalate", GROUP, write.resource).named(write.namespace, write.name);
-    if judge.authorize(write.user, &escalate).allowed() {
+    if decider.authorize(write.user, &escalate).allowed() {
         return Ok(());
     }
     let rules = write.object.get("rules").and_then(|rules| Vec::deserialize(rules).ok()).unwrap_or_default();
-    confirm(judge, write, &rules)?;
+    confirm(decider, write, &rules)?;
     // An aggregation rule can collect any permission, so it requires all permissions.
-    if (aggregates(write.object) || write.old.is_some_and(aggregates)) && confirm(judge, write, &everything()).is_err()
+    if (aggregates(write.object) || write.old.is_some_and(aggregates))
+        && confirm(decider, write, &everything()).is_err()
     {
         let message = "must have cluster-admin privileges to use the aggregationRule";
         return Err(Status::forbidden(&GroupResource::new(GROUP, write.resource), name_of(write), message));
@@ -60,14 +61,14 @@ fn check_role(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
     Ok(())
 }
 
-fn check_binding(judge: &Decider, write: &Write<'_>) -> Result<(), Status> {
+fn check_binding(decider: &Decider, write: &Write<'_>) -> Result<(), Status> {
     let role = write.object.get("roleRef").and_then(|role| RoleRef::deserialize(role).ok()).unwrap_or_default();
-    if may_bind(judge, write, &role) {
+    if may_bind(decider, write, &role) {
         return Ok(());
     }
-    let index = judge.rbac().index();
+    let index = decider.rbac().index();
     let rules = index.rules_of(&role, write.namespace).map_err(|_| role_missing(&role))?;
-    confirm(judge, write, rules)
+    confirm(decider, write, rules)
 }
 
 fn role_missing(role: &RoleRef) -> Status {
@@ -106,10 +107,10 @@ fn name_of<'a>(write: &Write<'a>) -> &'a str {
     write.object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or(write.name)
 }
 
-fn may_bind(judge: &Decider, write: &Write<'_>, role: &RoleRef) -> bool {
+fn may_bind(decider: &Decider, write: &Write<'_>, role: &RoleRef) -> bool {
     let Some(resource) = resource_of(role) else { return false };
     let bind = Attributes::resource("bind", &role.api_group, resource).named(write.namespace, &role.name);
-    judge.authorize(write.user, &bind).allowed()
+    decider.authorize(write.user, &bind).allowed()
 }
 
 /// Whether an update only changes what the garbage collector needs: owners and finalizers.
@@ -126,8 +127,8 @@ pub(crate) fn only_bookkeeping(new: &Value, old: &Value) -> bool {
     strip(old) == strip(new)
 }
 
-fn confirm(judge: &Decider, write: &Write<'_>, rules: &[PolicyRule]) -> Result<(), Status> {
-    let (held, errors) = judge.rbac().rules_for(write.user, write.namespace);
+fn confirm(decider: &Decider, write: &Write<'_>, rules: &[PolicyRule]) -> Result<(), Status> {
+    let (held, errors) = decider.rbac().rules_for(write.user, write.namespace);
     let Err(missing) = covers(&held, rules) else { return Ok(()) };
     let mut message = format!(
         "user {} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",

@@ -24,7 +24,7 @@ impl FrontProxy {
         // Check the headers first, because most clients with a certificate are not proxies.
         let Caller { name, uid, groups, extra } = self.headers.caller(headers)?;
         let proxy = self.authority.authenticate(chain).ok()?;
-        let may_vouch = self.allowed_names.is_empty() || self.allowed_names.contains(&proxy.name);
-        may_vouch.then_some(UserInfo { name, uid, groups, extra })
+        let is_allowed = self.allowed_names.is_empty() || self.allowed_names.contains(&proxy.name);
+        is_allowed.then_some(UserInfo { name, uid, groups, extra })
     }
 }

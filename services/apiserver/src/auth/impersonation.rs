@@ -21,7 +21,7 @@ use crate::contract::user::{
 
 const AUTHENTICATION: &str = "authentication.k8s.io";
 /// With at least this many values, a single wildcard check is tried first.
-const MANY: usize = 4;
+const WILDCARD_THRESHOLD: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -46,16 +46,16 @@ pub(crate) struct Impersonated {
 
 /// The user that the headers request, if any, provided that `caller` may impersonate it.
 pub(crate) fn apply(
-    judge: &Decider,
+    decider: &Decider,
     caller: &UserInfo,
-    asked: &Attributes<'_>,
+    attributes: &Attributes<'_>,
     headers: &[(String, String)],
 ) -> Result<Option<Impersonated>, Status> {
     let Some(wanted) = wanted(headers)? else { return Ok(None) };
     let mut first = None;
     for mode in MODES.into_iter().filter(|mode| mode.applies(&wanted, caller)) {
-        let attempt = Attempt { judge, caller, mode };
-        match attempt.check(&wanted, asked) {
+        let attempt = Attempt { decider, caller, mode };
+        match attempt.check(&wanted, attributes) {
             Ok(user) => {
                 let constraint = if mode == Mode::Legacy { String::new() } else { mode.verb() };
                 return Ok(Some(Impersonated { user, constraint }));
@@ -146,24 +146,24 @@ impl Mode {
 
 /// One mode tried for one caller.
 struct Attempt<'a> {
-    judge: &'a Decider,
+    decider: &'a Decider,
     caller: &'a UserInfo,
     mode: Mode,
 }
 
 impl Attempt<'_> {
-    fn check(&self, wanted: &UserInfo, asked: &Attributes<'_>) -> Result<UserInfo, Status> {
+    fn check(&self, wanted: &UserInfo, attributes: &Attributes<'_>) -> Result<UserInfo, Status> {
         let constrained = self.mode != Mode::Legacy;
         let verb = self.mode.verb();
         if constrained {
-            let on = format!("impersonate-on:{}:{}", self.mode.name(), asked.verb);
-            self.ask(Attributes { verb: &on, ..*asked })?;
+            let on = format!("impersonate-on:{}:{}", self.mode.name(), attributes.verb);
+            self.call(Attributes { verb: &on, ..*attributes })?;
         }
         let group = if constrained { AUTHENTICATION } else { "" };
         let mut user = wanted.clone();
         self.name(&verb, group, wanted, &mut user)?;
         if !wanted.uid.is_empty() {
-            self.ask(Attributes::resource(&verb, AUTHENTICATION, "uids").named("", &wanted.uid))?;
+            self.call(Attributes::resource(&verb, AUTHENTICATION, "uids").named("", &wanted.uid))?;
         }
         self.groups(&verb, group, &wanted.groups)?;
         self.extra(&verb, &wanted.extra)?;
@@ -175,17 +175,17 @@ impl Attempt<'_> {
         Ok(user)
     }
 
-    fn ask(&self, attributes: Attributes<'_>) -> Result<(), Status> {
-        let decision = self.judge.authorize(self.caller, &attributes);
+    fn call(&self, attributes: Attributes<'_>) -> Result<(), Status> {
+        let decision = self.decider.authorize(self.caller, &attributes);
         if decision.allowed() {
             return Ok(());
         }
-        let why = match decision.error {
+        let reason = match decision.error {
             None => decision.reason,
             Some(error) if decision.reason.is_empty() => error,
             Some(error) => format!("{error}: {}", decision.reason),
         };
-        Err(forbidden(self.caller, &attributes, &why))
+        Err(forbidden(self.caller, &attributes, &reason))
     }
 
     fn name(&self, verb: &str, group: &str, wanted: &UserInfo, user: &mut UserInfo) -> Result<(), Status> {
@@ -206,48 +206,48 @@ impl Attempt<'_> {
                 user.groups = service_account_groups(namespace);
             }
         } else {
-            return self.ask(attributes);
+            return self.call(attributes);
         }
         if self.mode != Mode::Legacy && !wanted.groups.is_empty() {
             let reason =
                 format!("when impersonating a {what}, cannot impersonate groups {}", quoted_list(&wanted.groups));
             return Err(forbidden(self.caller, &attributes, &reason));
         }
-        self.ask(attributes)
+        self.call(attributes)
     }
 
     fn groups(&self, verb: &str, api_group: &str, groups: &[String]) -> Result<(), Status> {
-        let question = Attributes::resource(verb, api_group, "groups");
+        let access = Attributes::resource(verb, api_group, "groups");
         if self.mode != Mode::Legacy {
             if groups.iter().any(String::is_empty) {
-                return Err(forbidden(self.caller, &question, "impersonating the empty string group is not allowed"));
+                return Err(forbidden(self.caller, &access, "impersonating the empty string group is not allowed"));
             }
             if groups.iter().any(|group| group == MASTERS) {
-                let question = question.named("", MASTERS);
-                return Err(forbidden(self.caller, &question, "impersonating the system:masters group is not allowed"));
+                let access = access.named("", MASTERS);
+                return Err(forbidden(self.caller, &access, "impersonating the system:masters group is not allowed"));
             }
-            if groups.len() >= MANY && self.ask(question.named("", "*")).is_ok() {
+            if groups.len() >= WILDCARD_THRESHOLD && self.call(access.named("", "*")).is_ok() {
                 return Ok(());
             }
         }
-        groups.iter().try_for_each(|group| self.ask(question.named("", group)))
+        groups.iter().try_for_each(|group| self.call(access.named("", group)))
     }
 
     fn extra(&self, verb: &str, extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {
-        let question = Attributes::resource(verb, AUTHENTICATION, "userextras");
+        let access = Attributes::resource(verb, AUTHENTICATION, "userextras");
         if self.mode != Mode::Legacy {
             if extra.values().flatten().any(String::is_empty) {
                 let reason = "impersonating the empty string value in extra is not allowed";
-                return Err(forbidden(self.caller, &question, reason));
+                return Err(forbidden(self.caller, &access, reason));
             }
             let count: usize = extra.values().map(Vec::len).sum();
-            if count >= MANY && self.ask(Attributes { subresource: "*", name: "*", ..question }).is_ok() {
+            if count >= WILDCARD_THRESHOLD && self.call(Attributes { subresource: "*", name: "*", ..access }).is_ok() {
                 return Ok(());
             }
         }
         for (key, values) in extra {
             for value in values {
-                self.ask(Attributes { subresource: key, name: value, ..question })?;
+                self.call(Attributes { subresource: key, name: value, ..access })?;
             }
         }
         Ok(())

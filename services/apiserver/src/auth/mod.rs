@@ -42,7 +42,7 @@ pub(crate) use authorizer::{Authorizer, Decider};
 pub(crate) use build::{Parts, build};
 
 /// The time limit for an expression about the caller, which blocks a thread while it runs.
-const EVALUATION: Duration = Duration::from_secs(5);
+const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 pub(crate) mod test_server;

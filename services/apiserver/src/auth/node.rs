@@ -48,81 +48,81 @@ impl NodeAuthorizer {
 
     /// Authorizes a kubelet. Has no opinion on other users.
     #[must_use]
-    pub(crate) fn authorize(&self, user: &UserInfo, asked: &Attributes<'_>) -> Decision {
+    pub(crate) fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         let Some(node) = user.node_name() else { return Decision::no_opinion("") };
         if node.is_empty() {
             return Decision::no_opinion(format!("unknown node for user {}", quote(&user.name)));
         }
-        let answer = if asked.is_resource { self.subdivided(node, asked) } else { None };
-        match answer {
+        let response = if attributes.is_resource { self.subdivided(node, attributes) } else { None };
+        match response {
             Some(Ok(())) => Decision::allow(""),
             Some(Err(reason)) => Decision::no_opinion(reason),
-            None if self.rules.iter().any(|rule| rule.allows(asked)) => Decision::allow(""),
+            None if self.rules.iter().any(|rule| rule.allows(attributes)) => Decision::allow(""),
             None => Decision::no_opinion(""),
         }
     }
 
     /// Handles the resources of which a node may access only a subset.
-    fn subdivided(&self, node: &str, asked: &Attributes<'_>) -> Option<Result<(), String>> {
-        Some(match (asked.group, asked.resource) {
-            ("", "secrets") => self.read_referenced(node, Reference::Secret, asked),
-            ("", "configmaps") => self.read_referenced(node, Reference::ConfigMap, asked),
-            ("", "persistentvolumeclaims") if asked.subresource == "status" => match asked.verb {
-                "update" | "patch" => self.referenced(node, Reference::Claim, asked),
+    fn subdivided(&self, node: &str, attributes: &Attributes<'_>) -> Option<Result<(), String>> {
+        Some(match (attributes.group, attributes.resource) {
+            ("", "secrets") => self.read_referenced(node, Reference::Secret, attributes),
+            ("", "configmaps") => self.read_referenced(node, Reference::ConfigMap, attributes),
+            ("", "persistentvolumeclaims") if attributes.subresource == "status" => match attributes.verb {
+                "update" | "patch" => self.referenced(node, Reference::Claim, attributes),
                 _ => Err("can only get/update/patch this type".into()),
             },
             ("", "persistentvolumeclaims") => {
-                get_only(asked).and_then(|()| self.referenced(node, Reference::Claim, asked))
+                get_only(attributes).and_then(|()| self.referenced(node, Reference::Claim, attributes))
             }
-            ("", "persistentvolumes") => get_only(asked).and_then(|()| self.volume(node, asked)),
+            ("", "persistentvolumes") => get_only(attributes).and_then(|()| self.volume(node, attributes)),
             ("resource.k8s.io", "resourceclaims") => {
-                get_only(asked).and_then(|()| self.referenced(node, Reference::ResourceClaim, asked))
+                get_only(attributes).and_then(|()| self.referenced(node, Reference::ResourceClaim, attributes))
             }
             ("storage.k8s.io", "volumeattachments") => {
-                get_only(asked).and_then(|()| self.bound(node, self.attachments.as_ref(), asked))
+                get_only(attributes).and_then(|()| self.bound(node, self.attachments.as_ref(), attributes))
             }
-            ("", "serviceaccounts") => self.service_account(node, asked),
-            ("coordination.k8s.io", "leases") => lease(node, asked),
-            ("storage.k8s.io", "csinodes") => csi_node(node, asked),
-            ("resource.k8s.io", "resourceslices") => self.slice(node, asked),
-            ("certificates.k8s.io", "podcertificaterequests") => self.certificate_request(node, asked),
-            ("", "nodes") => own_node(node, asked),
-            ("", "pods") => self.pod(node, asked),
+            ("", "serviceaccounts") => self.service_account(node, attributes),
+            ("coordination.k8s.io", "leases") => lease(node, attributes),
+            ("storage.k8s.io", "csinodes") => csi_node(node, attributes),
+            ("resource.k8s.io", "resourceslices") => self.slice(node, attributes),
+            ("certificates.k8s.io", "podcertificaterequests") => self.certificate_request(node, attributes),
+            ("", "nodes") => own_node(node, attributes),
+            ("", "pods") => self.pod(node, attributes),
             _ => return None,
         })
     }
 
-    fn read_referenced(&self, node: &str, what: Reference, asked: &Attributes<'_>) -> Result<(), String> {
-        if !matches!(asked.verb, "get" | "list" | "watch") {
+    fn read_referenced(&self, node: &str, what: Reference, attributes: &Attributes<'_>) -> Result<(), String> {
+        if !matches!(attributes.verb, "get" | "list" | "watch") {
             return Err("can only read resources of this type".into());
         }
-        if !asked.subresource.is_empty() {
+        if !attributes.subresource.is_empty() {
             return Err("cannot read subresource".into());
         }
-        if asked.namespace.is_empty() {
+        if attributes.namespace.is_empty() {
             return Err("can only read namespaced object of this type".into());
         }
-        self.referenced(node, what, asked)
+        self.referenced(node, what, attributes)
     }
 
-    fn service_account(&self, node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-        if asked.verb == "get" && asked.subresource.is_empty() {
-            return self.read_referenced(node, Reference::ServiceAccount, asked);
+    fn service_account(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+        if attributes.verb == "get" && attributes.subresource.is_empty() {
+            return self.read_referenced(node, Reference::ServiceAccount, attributes);
         }
-        if asked.verb != "create" || asked.name.is_empty() {
+        if attributes.verb != "create" || attributes.name.is_empty() {
             return Err("can only create tokens for individual service accounts".into());
         }
-        if asked.subresource != "token" {
+        if attributes.subresource != "token" {
             return Err("can only create token subresource of serviceaccount".into());
         }
-        self.referenced(node, Reference::ServiceAccount, asked)
+        self.referenced(node, Reference::ServiceAccount, attributes)
     }
 
-    fn pod(&self, node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-        match (asked.subresource, asked.verb) {
-            ("", "get") => self.bound(node, self.pods.as_ref(), asked),
-            ("", "list" | "watch") if asked.selects("spec.nodeName", node) => Ok(()),
-            ("", "list" | "watch") if !asked.name.is_empty() => self.bound(node, self.pods.as_ref(), asked),
+    fn pod(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+        match (attributes.subresource, attributes.verb) {
+            ("", "get") => self.bound(node, self.pods.as_ref(), attributes),
+            ("", "list" | "watch") if attributes.selects("spec.nodeName", node) => Ok(()),
+            ("", "list" | "watch") if !attributes.name.is_empty() => self.bound(node, self.pods.as_ref(), attributes),
             ("", "list" | "watch") => Err("can only list/watch pods with spec.nodeName field selector".into()),
             // Mirror pods, and status and eviction of its own pods. NodeRestriction checks the rest.
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
@@ -130,14 +130,14 @@ impl NodeAuthorizer {
         }
     }
 
-    fn slice(&self, node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-        if !asked.subresource.is_empty() {
+    fn slice(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+        if !attributes.subresource.is_empty() {
             return Err("cannot authorize ResourceSlice subresources".into());
         }
-        match asked.verb {
+        match attributes.verb {
             "create" => Ok(()),
-            "get" | "update" | "patch" | "delete" => self.bound(node, self.slices.as_ref(), asked),
-            "watch" | "list" | "deletecollection" if asked.selects("spec.nodeName", node) => Ok(()),
+            "get" | "update" | "patch" | "delete" => self.bound(node, self.slices.as_ref(), attributes),
+            "watch" | "list" | "deletecollection" if attributes.selects("spec.nodeName", node) => Ok(()),
             "watch" | "list" | "deletecollection" => {
                 Err("can only list/watch/deletecollection resourceslices with nodeName field selector".into())
             }
@@ -147,52 +147,53 @@ impl NodeAuthorizer {
         }
     }
 
-    fn certificate_request(&self, node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-        if !asked.subresource.is_empty() {
+    fn certificate_request(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+        if !attributes.subresource.is_empty() {
             return Err("nodes may not access the status subresource of PodCertificateRequests".into());
         }
-        match asked.verb {
+        match attributes.verb {
             // NodeRestriction checks the request's contents.
             "create" => Ok(()),
-            "get" => self.bound(node, self.certificate_requests.as_ref(), asked),
-            "list" | "watch" if asked.selects("spec.nodeName", node) => Ok(()),
+            "get" => self.bound(node, self.certificate_requests.as_ref(), attributes),
+            "list" | "watch" if attributes.selects("spec.nodeName", node) => Ok(()),
             "list" | "watch" => Err("can only list/watch podcertificaterequests with nodeName field selector".into()),
             verb => Err(format!("nodes may not {verb} podcertificaterequests")),
         }
     }
 
     /// An object that names the node in `spec.nodeName`.
-    fn bound(&self, node: &str, kind: Option<&Arc<Kind>>, asked: &Attributes<'_>) -> Result<(), String> {
-        if asked.name.is_empty() {
+    fn bound(&self, node: &str, kind: Option<&Arc<Kind>>, attributes: &Attributes<'_>) -> Result<(), String> {
+        if attributes.name.is_empty() {
             return Err("No Object name found".into());
         }
-        let found = kind.and_then(|kind| self.reader.get(kind, asked.namespace, asked.name));
+        let found = kind.and_then(|kind| self.reader.get(kind, attributes.namespace, attributes.name));
         let bound =
             found.is_some_and(|object| object.value().pointer("/spec/nodeName").and_then(Value::as_str) == Some(node));
         if bound { Ok(()) } else { Err(unrelated(node)) }
     }
 
     /// An object that a pod of the node refers to, or (for secrets) that a volume of such a pod's claim refers to.
-    fn referenced(&self, node: &str, what: Reference, asked: &Attributes<'_>) -> Result<(), String> {
-        if asked.name.is_empty() {
+    fn referenced(&self, node: &str, what: Reference, attributes: &Attributes<'_>) -> Result<(), String> {
+        if attributes.name.is_empty() {
             return Err("No Object name found".into());
         }
-        let mut pods = self.pods_of(node, Some(asked.namespace));
+        let mut pods = self.pods_of(node, Some(attributes.namespace));
         // A pod does not contain the name of an ephemeral volume's claim.
-        let may = |pod: &Stored| what == Reference::Claim || names(pod, asked.name);
-        let direct = pods.any(|pod| may(&pod) && references::pod_refers(&pod.value(), what, asked.name));
+        let may = |pod: &Stored| what == Reference::Claim || names(pod, attributes.name);
+        let direct = pods.any(|pod| may(&pod) && references::pod_refers(&pod.value(), what, attributes.name));
         let by_volume = || {
-            let mut volumes = self.list(self.volumes.as_ref(), None).filter(|volume| names(volume, asked.name));
+            let mut volumes = self.list(self.volumes.as_ref(), None).filter(|volume| names(volume, attributes.name));
             volumes.any(|volume| {
                 let volume = volume.value();
-                references::volume_refers(&volume, asked.namespace, asked.name) && self.claimed_on(node, &volume)
+                references::volume_refers(&volume, attributes.namespace, attributes.name)
+                    && self.claimed_on(node, &volume)
             })
         };
         if direct || (what == Reference::Secret && by_volume()) { Ok(()) } else { Err(unrelated(node)) }
     }
 
-    fn volume(&self, node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-        let volume = self.volumes.as_ref().and_then(|kind| self.reader.get(kind, "", asked.name));
+    fn volume(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+        let volume = self.volumes.as_ref().and_then(|kind| self.reader.get(kind, "", attributes.name));
         let related = volume.is_some_and(|volume| self.claimed_on(node, &volume.value()));
         if related { Ok(()) } else { Err(unrelated(node)) }
     }
@@ -227,46 +228,46 @@ fn unrelated(node: &str) -> String {
     format!("no relationship found between node '{node}' and this object")
 }
 
-fn get_only(asked: &Attributes<'_>) -> Result<(), String> {
-    if asked.verb != "get" {
+fn get_only(attributes: &Attributes<'_>) -> Result<(), String> {
+    if attributes.verb != "get" {
         return Err("can only get individual resources of this type".into());
     }
-    if !asked.subresource.is_empty() {
+    if !attributes.subresource.is_empty() {
         return Err("cannot get subresource".into());
     }
     Ok(())
 }
 
-fn lease(node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-    if !matches!(asked.verb, "get" | "create" | "update" | "patch" | "delete") {
+fn lease(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    if !matches!(attributes.verb, "get" | "create" | "update" | "patch" | "delete") {
         return Err("can only get, create, update, patch, or delete a node lease".into());
     }
-    if asked.namespace != LEASE_NAMESPACE {
+    if attributes.namespace != LEASE_NAMESPACE {
         return Err(format!("can only access leases in the {} system namespace", quote(LEASE_NAMESPACE)));
     }
-    if asked.verb != "create" && asked.name != node {
+    if attributes.verb != "create" && attributes.name != node {
         return Err("can only access node lease with the same name as the requesting node".into());
     }
     Ok(())
 }
 
-fn csi_node(node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-    if !asked.subresource.is_empty() {
+fn csi_node(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    if !attributes.subresource.is_empty() {
         return Err("cannot authorize CSINode subresources".into());
     }
-    if !matches!(asked.verb, "get" | "create" | "update" | "patch" | "delete") {
+    if !matches!(attributes.verb, "get" | "create" | "update" | "patch" | "delete") {
         return Err("can only get, create, update, patch, or delete a CSINode".into());
     }
-    if asked.verb != "create" && asked.name != node {
+    if attributes.verb != "create" && attributes.name != node {
         return Err("can only access CSINode with the same name as the requesting node".into());
     }
     Ok(())
 }
 
-fn own_node(node: &str, asked: &Attributes<'_>) -> Result<(), String> {
-    match (asked.subresource, asked.verb) {
+fn own_node(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    match (attributes.subresource, attributes.verb) {
         ("", "create" | "update" | "patch") | ("status", "update" | "patch") => Ok(()),
-        ("", "get" | "list" | "watch") => match asked.name {
+        ("", "get" | "list" | "watch") => match attributes.name {
             name if name == node => Ok(()),
             "" => Err(format!("node '{node}' cannot read all nodes, only its own Node object")),
             other => Err(format!("node '{node}' cannot read '{other}', only its own Node object")),

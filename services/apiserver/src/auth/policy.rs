@@ -143,10 +143,10 @@ fn parse_bindings(table: &str, namespaced: bool) -> Vec<Binding> {
 
 fn metadata(namespace: &str, name: &str) -> Value {
     // A selector for Kubernetes' defaults must not match Trireme's.
-    let whose = if name.starts_with("trireme:") { "trireme-defaults" } else { "rbac-defaults" };
+    let owner = if name.starts_with("trireme:") { "trireme-defaults" } else { "rbac-defaults" };
     let mut metadata = json!({
         "name": name,
-        "labels": {BOOTSTRAPPING: whose},
+        "labels": {BOOTSTRAPPING: owner},
         "annotations": {AUTOUPDATE: "true"},
     });
     if !namespace.is_empty() {

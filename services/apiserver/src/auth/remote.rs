@@ -18,83 +18,83 @@ use crate::lookup_cache::{Digest, LookupCache};
 /// The timeout for a remote authenticator.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of cached tokens.
-const REMEMBERED: usize = 32 * 1024;
+const MAX_CACHED: usize = 32 * 1024;
 
 /// A token's user, `None` if the token is unknown, or the error to report in a token review.
-pub(crate) type Answer = Result<Option<Authenticated>, String>;
+pub(crate) type AuthResult = Result<Option<Authenticated>, String>;
 
 /// An authenticator for tokens that this server cannot verify by itself.
 #[async_trait]
 pub(crate) trait RemoteAuthenticator: Send + Sync {
     /// Authenticates the token for one of these audiences.
-    async fn vouch(&self, token: &str, audiences: &[String]) -> Answer;
+    async fn authenticate_token(&self, token: &str, audiences: &[String]) -> AuthResult;
 }
 
 /// A remote authenticator with a result cache.
-pub(crate) struct Remembered {
-    voucher: Arc<dyn RemoteAuthenticator>,
+pub(crate) struct CachedAuthenticator {
+    remote: Arc<dyn RemoteAuthenticator>,
     /// The cache TTLs for accepted and for unknown tokens. Errors are not cached.
-    lives: (Duration, Duration),
+    ttls: (Duration, Duration),
     known: LookupCache<Option<Authenticated>>,
     /// The requests in flight.
-    open: Open,
+    open: InFlight,
 }
 
 /// The pending results that callers are waiting for.
-type Open = Mutex<HashMap<Digest, Arc<OnceCell<Answer>>>>;
+type InFlight = Mutex<HashMap<Digest, Arc<OnceCell<AuthResult>>>>;
 
 /// A caller that is waiting for a result.
 struct Waiting<'a> {
-    open: &'a Open,
+    open: &'a InFlight,
     key: Digest,
-    answer: Arc<OnceCell<Answer>>,
+    result: Arc<OnceCell<AuthResult>>,
 }
 
 // === impl Remembered ===
 
-impl Remembered {
+impl CachedAuthenticator {
     /// Caches accepted tokens for `good` and unknown tokens for `bad`.
     #[must_use]
-    pub(crate) fn new(voucher: Arc<dyn RemoteAuthenticator>, good: Duration, bad: Duration) -> Self {
-        Self { voucher, lives: (good, bad), known: LookupCache::new(REMEMBERED), open: Mutex::default() }
+    pub(crate) fn new(remote: Arc<dyn RemoteAuthenticator>, good: Duration, bad: Duration) -> Self {
+        Self { remote, ttls: (good, bad), known: LookupCache::new(MAX_CACHED), open: Mutex::default() }
     }
 
     /// Authenticates the token for one of these audiences.
-    pub(crate) async fn authenticate(&self, token: &str, audiences: &[String]) -> Answer {
-        let (key, began) = (digest(token, audiences), Instant::now());
-        let (status, answer) = match self.known.get(&key) {
+    pub(crate) async fn authenticate(&self, token: &str, audiences: &[String]) -> AuthResult {
+        let (key, started) = (digest(token, audiences), Instant::now());
+        let (status, result) = match self.known.get(&key) {
             Some(known) => ("hit", Ok(known)),
             None => {
                 let waiting = Waiting::new(&self.open, key);
-                let answer = waiting.answer.get_or_init(|| self.ask(key, token, audiences)).await;
-                ("miss", answer.clone())
+                let result = waiting.result.get_or_init(|| self.call(key, token, audiences)).await;
+                ("miss", result.clone())
             }
         };
         metrics::counter!("authentication_token_cache_request_total", "status" => status).increment(1);
         metrics::histogram!("authentication_token_cache_request_duration_seconds", "status" => status)
-            .record(began.elapsed().as_secs_f64());
-        answer
+            .record(started.elapsed().as_secs_f64());
+        result
     }
 
-    async fn ask(&self, key: Digest, token: &str, audiences: &[String]) -> Answer {
-        let answer = timeout(TIMEOUT, self.voucher.vouch(token, audiences)).await;
-        let answer = answer.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
-        let status = if answer.is_ok() { "ok" } else { "error" };
+    async fn call(&self, key: Digest, token: &str, audiences: &[String]) -> AuthResult {
+        let result = timeout(TIMEOUT, self.remote.authenticate_token(token, audiences)).await;
+        let result = result.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
+        let status = if result.is_ok() { "ok" } else { "error" };
         metrics::counter!("authentication_token_cache_fetch_total", "status" => status).increment(1);
-        if let Ok(known) = &answer {
-            let (good, bad) = self.lives;
+        if let Ok(known) = &result {
+            let (good, bad) = self.ttls;
             self.known.put(key, known.clone(), if known.is_some() { good } else { bad });
         }
-        answer
+        result
     }
 }
 
 // === impl Waiting ===
 
 impl<'a> Waiting<'a> {
-    fn new(open: &'a Open, key: Digest) -> Self {
-        let answer = open.lock().entry(key).or_default().clone();
-        Self { open, key, answer }
+    fn new(open: &'a InFlight, key: Digest) -> Self {
+        let result = open.lock().entry(key).or_default().clone();
+        Self { open, key, result }
     }
 }
 
@@ -103,9 +103,9 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let mut open = self.open.lock();
         // Drop this before releasing the lock, or two callers leaving at once would each count the other.
-        let answer = std::mem::take(&mut self.answer);
-        let is_over = answer.initialized() || Arc::strong_count(&answer) == 2;
-        if is_over && open.get(&self.key).is_some_and(|there| Arc::ptr_eq(there, &answer)) {
+        let result = std::mem::take(&mut self.result);
+        let is_over = result.initialized() || Arc::strong_count(&result) == 2;
+        if is_over && open.get(&self.key).is_some_and(|there| Arc::ptr_eq(there, &result)) {
             open.remove(&self.key);
         }
     }
@@ -136,7 +136,7 @@ mod tests {
 
     #[async_trait]
     impl RemoteAuthenticator for Counting {
-        async fn vouch(&self, token: &str, audiences: &[String]) -> Answer {
+        async fn authenticate_token(&self, token: &str, audiences: &[String]) -> AuthResult {
             self.0.fetch_add(1, Ordering::SeqCst);
             tokio::task::yield_now().await;
             match token {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     /// Authenticates a token, and returns how many remote calls that took.
-    async fn calls(cache: &Remembered, remote: &Counting, token: &str, audience: &str) -> usize {
+    async fn calls(cache: &CachedAuthenticator, remote: &Counting, token: &str, audience: &str) -> usize {
         let before = remote.0.load(Ordering::SeqCst);
         let _ = cache.authenticate(token, &[audience.to_owned()]).await;
         remote.0.load(Ordering::SeqCst) - before
@@ -159,7 +159,7 @@ mod tests {
         let (short, long) = (Duration::from_millis(10), Duration::from_secs(3600));
         for (good, bad, cached, expired) in [(long, short, "good", "bad"), (short, long, "bad", "good")] {
             let remote = Arc::new(Counting::default());
-            let cache = Remembered::new(remote.clone(), good, bad);
+            let cache = CachedAuthenticator::new(remote.clone(), good, bad);
             for token in [cached, expired, "error"] {
                 assert_eq!(calls(&cache, &remote, token, "a").await, 1, "{token}");
             }
@@ -172,17 +172,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_who_come_together_ask_once() {
-        let voucher = Arc::new(Counting::default());
-        let remembered = Remembered::new(voucher.clone(), Duration::ZERO, Duration::ZERO);
-        let ask = || remembered.authenticate("good", &[]);
-        let (first, second) = tokio::join!(ask(), ask());
+    async fn concurrent_callers_share_one_request() {
+        let remote = Arc::new(Counting::default());
+        let cached = CachedAuthenticator::new(remote.clone(), Duration::ZERO, Duration::ZERO);
+        let request = || cached.authenticate("good", &[]);
+        let (first, second) = tokio::join!(request(), request());
         assert_eq!(
             (first.unwrap().unwrap().user.name, second.unwrap().unwrap().user.name),
             ("alice".to_owned(), "alice".to_owned())
         );
-        assert_eq!(voucher.0.load(Ordering::SeqCst), 1);
-        assert!(ask().now_or_never().is_none(), "somebody gives up");
-        assert!(remembered.open.lock().is_empty());
+        assert_eq!(remote.0.load(Ordering::SeqCst), 1);
+        assert!(request().now_or_never().is_none(), "one caller cancels");
+        assert!(cached.open.lock().is_empty());
     }
 }

@@ -24,12 +24,12 @@ pub(super) fn validate(attributes: &Value) -> ErrorList {
         let path = at.child(name);
         let (raw, requirements) = (text(selector, "rawSelector"), list(selector, "requirements"));
         if !raw.is_empty() && !requirements.is_empty() {
-            let why = "may not specified at the same time as requirements";
-            errors.push(field::invalid(&path.child("rawSelector"), raw, why));
+            let reason = "may not specified at the same time as requirements";
+            errors.push(field::invalid(&path.child("rawSelector"), raw, reason));
         }
         if raw.is_empty() && requirements.is_empty() {
-            let why = format!("when {path} is specified, requirements or rawSelector is required");
-            errors.push(field::required(&path.child("requirements"), why));
+            let reason = format!("when {path} is specified, requirements or rawSelector is required");
+            errors.push(field::required(&path.child("requirements"), reason));
         }
         for (i, requirement) in requirements.iter().enumerate() {
             check(requirement, of_labels, &path.child("requirements").index(i), &mut errors);
@@ -54,10 +54,11 @@ fn check(requirement: &Value, of_labels: bool, at: &Path, errors: &mut ErrorList
     if !of_labels {
         return;
     }
-    errors.extend(names::is_qualified_name(key).into_iter().map(|why| field::invalid(&at.child("key"), key, why)));
+    errors
+        .extend(names::is_qualified_name(key).into_iter().map(|reason| field::invalid(&at.child("key"), key, reason)));
     for (i, value) in values.iter().enumerate() {
         let (value, path) = (value.as_str().unwrap_or_default(), at.child("values").index(i));
-        errors.extend(names::is_label_value(value).into_iter().map(|why| field::invalid(&path, value, why)));
+        errors.extend(names::is_label_value(value).into_iter().map(|reason| field::invalid(&path, value, reason)));
     }
 }
 
@@ -65,30 +66,30 @@ fn check(requirement: &Value, of_labels: bool, at: &Path, errors: &mut ErrorList
 pub(super) fn read(attributes: &Value) -> (Selectors, Option<String>) {
     let (fields, of_fields) = read_fields(&attributes["fieldSelector"]);
     let (labels, of_labels) = read_labels(&attributes["labelSelector"]);
-    let told: Vec<String> = [("fieldSelector", of_fields), ("labelSelector", of_labels)]
+    let reported: Vec<String> = [("fieldSelector", of_fields), ("labelSelector", of_labels)]
         .into_iter()
-        .filter_map(|(name, understood)| {
-            let how = match understood {
-                Understood::All => return None,
-                Understood::Some => "partially ignored",
-                Understood::Nothing => "ignored",
+        .filter_map(|(name, parse_result)| {
+            let how = match parse_result {
+                Parsed::All => return None,
+                Parsed::Some => "partially ignored",
+                Parsed::Nothing => "ignored",
             };
             Some(format!("spec.resourceAttributes.{name} {how} due to parse error"))
         })
         .collect();
-    (Selectors { fields, labels }, (!told.is_empty()).then(|| told.join("; ")))
+    (Selectors { fields, labels }, (!reported.is_empty()).then(|| reported.join("; ")))
 }
 
 /// How much of a selector was parsed.
-enum Understood {
+enum Parsed {
     All,
     Some,
     Nothing,
 }
 
-impl Understood {
-    fn of(understood: usize, all: usize) -> Self {
-        match understood {
+impl Parsed {
+    fn of(parse_result: usize, all: usize) -> Self {
+        match parse_result {
             n if n == all => Self::All,
             0 => Self::Nothing,
             _ => Self::Some,
@@ -96,12 +97,12 @@ impl Understood {
     }
 }
 
-fn read_fields(selector: &Value) -> (Vec<Requirement>, Understood) {
+fn read_fields(selector: &Value) -> (Vec<Requirement>, Parsed) {
     let requirements = list(selector, "requirements");
     if requirements.is_empty() {
         return match fields::Selector::parse(text(selector, "rawSelector")) {
-            Ok(parsed) => (Requirement::of_fields(&parsed), Understood::All),
-            Err(_) => (Vec::new(), Understood::Nothing),
+            Ok(parsed) => (Requirement::of_fields(&parsed), Parsed::All),
+            Err(_) => (Vec::new(), Parsed::Nothing),
         };
     }
     let read = |requirement: &Value| {
@@ -111,16 +112,16 @@ fn read_fields(selector: &Value) -> (Vec<Requirement>, Understood) {
         Some(Requirement { key: text(requirement, "key").to_owned(), operator, values })
     };
     let read: Vec<Requirement> = requirements.iter().filter_map(read).collect();
-    let understood = Understood::of(read.len(), requirements.len());
-    (read, understood)
+    let parse_result = Parsed::of(read.len(), requirements.len());
+    (read, parse_result)
 }
 
-fn read_labels(selector: &Value) -> (Vec<Requirement>, Understood) {
+fn read_labels(selector: &Value) -> (Vec<Requirement>, Parsed) {
     let requirements = list(selector, "requirements");
     if requirements.is_empty() {
         return match labels::Selector::parse(text(selector, "rawSelector")) {
-            Ok(parsed) => (Requirement::of_labels(&parsed), Understood::All),
-            Err(_) => (Vec::new(), Understood::Nothing),
+            Ok(parsed) => (Requirement::of_labels(&parsed), Parsed::All),
+            Err(_) => (Vec::new(), Parsed::Nothing),
         };
     }
     let read = |requirement: &Value| {
@@ -128,8 +129,8 @@ fn read_labels(selector: &Value) -> (Vec<Requirement>, Understood) {
         labels::Selector::from_label_selector(&alone).ok()
     };
     let read: Vec<labels::Selector> = requirements.iter().filter_map(read).collect();
-    let understood = Understood::of(read.len(), requirements.len());
-    (read.iter().flat_map(Requirement::of_labels).collect(), understood)
+    let parse_result = Parsed::of(read.len(), requirements.len());
+    (read.iter().flat_map(Requirement::of_labels).collect(), parse_result)
 }
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {
@@ -150,7 +151,7 @@ mod tests {
 
     /// As kube-apiserver 1.37 rejects them.
     #[test]
-    fn empty_and_nameless_selectors_are_refused() {
+    fn rejects_empty_and_keyless_selectors() {
         assert_eq!(
             wrong(json!({"fieldSelector": {}})),
             ["spec.resourceAttributes.fieldSelector.requirements: Required value: when \
@@ -165,8 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_left_out_and_told() {
-        let (selectors, told) = read(&json!({
+    fn unparsable_requirements_are_omitted_and_reported() {
+        let (selectors, reported) = read(&json!({
             "fieldSelector": {"requirements": [
                 {"key": "spec.nodeName", "operator": "In", "values": ["n1"]},
                 {"key": "a", "operator": "Exists"},
@@ -175,7 +176,7 @@ mod tests {
         }));
         assert_eq!((selectors.fields.len(), selectors.labels.len()), (1, 0));
         assert_eq!(
-            told.unwrap(),
+            reported.unwrap(),
             "spec.resourceAttributes.fieldSelector partially ignored due to parse error; \
              spec.resourceAttributes.labelSelector ignored due to parse error"
         );

@@ -43,7 +43,7 @@ impl Reviews {
 
     /// Whether a kind is a review kind.
     #[must_use]
-    pub(crate) fn know(kind: &str) -> bool {
+    pub(crate) fn is_review(kind: &str) -> bool {
         KINDS.contains(&kind)
     }
 
@@ -64,7 +64,7 @@ impl Reviews {
     }
 
     /// Evaluates a review of this kind, which must already be validated.
-    pub(crate) async fn answer(&self, context: &Context, kind: &str, mut review: Value) -> Value {
+    pub(crate) async fn evaluate(&self, context: &Context, kind: &str, mut review: Value) -> Value {
         let spec = &review["spec"];
         review["status"] = match kind {
             "SelfSubjectReview" => return own_identity(context),
@@ -78,8 +78,8 @@ impl Reviews {
 
     async fn status(&self, context: &Context, user: &UserInfo, spec: &Value) -> Value {
         let (selectors, unread) = review_selectors::read(&spec["resourceAttributes"]);
-        let (question, judge) = (question(spec, &selectors), self.authorizer.judge());
-        let decision = judge.settle(context.deadline, || judge.authorize(user, &question)).await;
+        let (request, decider) = (attributes_of(spec, &selectors), self.authorizer.decider());
+        let decision = decider.settle(context.deadline, || decider.authorize(user, &request)).await;
         let mut status = Map::new();
         status.insert("allowed".into(), json!(decision.allowed()));
         if decision.verdict == Verdict::Deny {
@@ -102,8 +102,9 @@ impl Reviews {
         for rule in &rules {
             let value = serde_json::to_value(rule).unwrap_or_default();
             let only = |fields: &[&str]| {
-                let kept = fields.iter().filter_map(|field| Some(((*field).to_owned(), value.get(*field)?.clone())));
-                Value::Object(kept.collect())
+                let retained =
+                    fields.iter().filter_map(|field| Some(((*field).to_owned(), value.get(*field)?.clone())));
+                Value::Object(retained.collect())
             };
             if !rule.resources.is_empty() {
                 resources.push(only(&["verbs", "apiGroups", "resources", "resourceNames"]));
@@ -137,7 +138,7 @@ impl Reviews {
                 }
                 status
             }
-            Err(why) => json!({"user": {}, "error": why}),
+            Err(reason) => json!({"user": {}, "error": reason}),
         }
     }
 }
@@ -145,7 +146,7 @@ impl Reviews {
 /// Validates an access review. For a local review the namespace comes from the request.
 fn check_access(kind: &str, namespace: &str, review: &Value) -> Result<(), Status> {
     let spec = &review["spec"];
-    let mut errors = one_question(spec);
+    let mut errors = check_one_attribute_set(spec);
     let user = user_of(spec);
     if kind != "SelfSubjectAccessReview" && user.name.is_empty() && user.groups.is_empty() {
         let path = Path::new("spec").child("user");
@@ -153,24 +154,24 @@ fn check_access(kind: &str, namespace: &str, review: &Value) -> Result<(), Statu
     }
     errors.extend(review_selectors::validate(&spec["resourceAttributes"]));
     if kind == "LocalSubjectAccessReview" {
-        errors.extend(elsewhere(spec, namespace));
+        errors.extend(check_namespace(spec, namespace));
     }
     empty_metadata(review, &Path::new("metadata"), &mut errors);
-    refuse(errors)
+    reject(errors)
 }
 
 /// Errors for the parts of a local review that are outside its namespace.
-fn elsewhere(spec: &Value, namespace: &str) -> ErrorList {
+fn check_namespace(spec: &Value, namespace: &str) -> ErrorList {
     let mut errors = ErrorList::new();
-    let asked = tree::text(spec, &["resourceAttributes", "namespace"]);
-    if !spec["resourceAttributes"].is_null() && asked != namespace {
+    let requested = tree::text(spec, &["resourceAttributes", "namespace"]);
+    if !spec["resourceAttributes"].is_null() && requested != namespace {
         let path = Path::new("spec.resourceAttributes.namespace");
-        errors.push(field::invalid(&path, asked, "must match metadata.namespace"));
+        errors.push(field::invalid(&path, requested, "must match metadata.namespace"));
     }
-    let beside = &spec["nonResourceAttributes"];
-    if !beside.is_null() {
+    let non_resource = &spec["nonResourceAttributes"];
+    if !non_resource.is_null() {
         let path = Path::new("spec.nonResourceAttributes");
-        errors.push(field::invalid(&path, &go_form(beside), "disallowed on this kind of request"));
+        errors.push(field::invalid(&path, &go_form(non_resource), "disallowed on this kind of request"));
     }
     errors
 }
@@ -195,7 +196,7 @@ fn user_of(spec: &Value) -> UserInfo {
     UserInfo { name: text("user"), uid: text("uid"), groups: tree::texts(spec, &["groups"]), extra }
 }
 
-fn question<'a>(spec: &'a Value, selectors: &'a Selectors) -> Attributes<'a> {
+fn attributes_of<'a>(spec: &'a Value, selectors: &'a Selectors) -> Attributes<'a> {
     let resource = &spec["resourceAttributes"];
     if resource.is_null() {
         let text = |field: &str| spec["nonResourceAttributes"][field].as_str().unwrap_or_default();
@@ -216,7 +217,7 @@ fn question<'a>(spec: &'a Value, selectors: &'a Selectors) -> Attributes<'a> {
     .selecting(selectors)
 }
 
-fn one_question(spec: &Value) -> ErrorList {
+fn check_one_attribute_set(spec: &Value) -> ErrorList {
     let (resource, path) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
     if resource.is_null() != path.is_null() {
         return ErrorList::new();
@@ -243,20 +244,20 @@ fn empty_metadata(review: &Value, path: &Path, errors: &mut ErrorList) {
     if filled {
         let message = if local { "must be empty except for namespace" } else { "must be empty" };
         let kind = review["kind"].as_str().unwrap_or_default();
-        let shown = Registry::builtin().by_kind("authorization.k8s.io", "v1", kind).map(|kind| {
+        let rendered = Registry::builtin().by_kind("authorization.k8s.io", "v1", kind).map(|kind| {
             let ty = kind.schema.child(kind.ty, "metadata");
             Text::of(&review["metadata"], &kind.schema, ty).json()
         });
         let error = field::invalid(path, &review["metadata"], message);
-        errors.push(match shown {
-            Some(shown) => error.showing(shown),
+        errors.push(match rendered {
+            Some(rendered) => error.showing(rendered),
             None => error,
         });
     }
 }
 
 /// Upstream names neither the kind nor the object here, because the internal object has no kind.
-fn refuse(errors: ErrorList) -> Result<(), Status> {
+fn reject(errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }

@@ -19,7 +19,7 @@ fn authorizer(objects: &Arc<Objects>) -> Decider {
     let rbac = Arc::new(Rbac::new(reader, registry).unwrap());
     let link = |name: &str, member| Link { name: name.to_owned(), member };
     let chain = vec![link("node", Member::Node(Arc::new(node))), link("rbac", Member::Rbac(rbac.clone()))];
-    Authorizer::new(chain, rbac).judge()
+    Authorizer::new(chain, rbac).decider()
 }
 
 fn policy_objects() -> Vec<Value> {
@@ -41,7 +41,7 @@ fn binding(role: &str, subject: Value) -> Value {
 }
 
 #[test]
-fn a_binding_counts_in_its_namespace_and_says_why() {
+fn role_binding_applies_in_its_namespace_with_a_reason() {
     let rules = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]);
     let objects = Objects::of([role("r", rules), binding("r", json!({"kind": "User", "name": "alice"}))]);
     let authorizer = authorizer(&objects);
@@ -52,14 +52,14 @@ fn a_binding_counts_in_its_namespace_and_says_why() {
     assert_eq!(decision.reason, "RBAC: allowed by RoleBinding \"b/ns\" of Role \"r\" to User \"alice\"");
     assert!(!authorizer.authorize(&alice, &get.named("other", "x")).allowed());
     let list = Attributes::resource("list", "", "pods").named("ns", "");
-    let refused = authorizer.authorize(&alice, &list).refusal(&alice, &list).unwrap();
+    let rejected = authorizer.authorize(&alice, &list).rejection(&alice, &list).unwrap();
     let text =
         "pods is forbidden: User \"alice\" cannot list resource \"pods\" in API group \"\" in the namespace \"ns\"";
-    assert_eq!((refused.code, refused.message.as_str()), (403, text));
+    assert_eq!((rejected.code, rejected.message.as_str()), (403, text));
 }
 
 #[test]
-fn a_binding_of_the_cluster_gives_no_role_of_a_namespace() {
+fn cluster_role_binding_cannot_grant_a_role() {
     let mut everywhere = binding("r", json!({"kind": "User", "name": "alice"}));
     everywhere["kind"] = json!("ClusterRoleBinding");
     everywhere["metadata"] = json!({"name": "b"});
@@ -78,7 +78,7 @@ fn a_binding_of_the_cluster_gives_no_role_of_a_namespace() {
 }
 
 #[test]
-fn a_new_role_counts_at_once() {
+fn new_role_applies_immediately() {
     let objects = Objects::of([binding("r", json!({"kind": "ServiceAccount", "name": "sa"}))]);
     let authorizer = authorizer(&objects);
     let account = UserInfo::new("system:serviceaccount:ns:sa", &[]);
@@ -90,26 +90,26 @@ fn a_new_role_counts_at_once() {
 }
 
 #[test]
-fn the_default_roles_hold_what_components_need() {
+fn default_roles_cover_the_components() {
     let objects = Objects::of(policy_objects());
     let authorizer = authorizer(&objects);
-    let ask = |user: &UserInfo, verb: &str, group: &str, resource: &str| {
+    let request = |user: &UserInfo, verb: &str, group: &str, resource: &str| {
         authorizer.authorize(user, &Attributes::resource(verb, group, resource).named("ns", "x")).allowed()
     };
     let scheduler = UserInfo::new("system:kube-scheduler", &["system:authenticated"]);
-    assert!(ask(&scheduler, "list", "", "nodes"));
-    assert!(!ask(&scheduler, "delete", "", "nodes"));
+    assert!(request(&scheduler, "list", "", "nodes"));
+    assert!(!request(&scheduler, "delete", "", "nodes"));
     let binding = Attributes { subresource: "binding", ..Attributes::resource("create", "", "pods").named("ns", "x") };
     assert!(authorizer.authorize(&scheduler, &binding).allowed());
     let deployments = UserInfo::new("system:serviceaccount:kube-system:deployment-controller", &[]);
-    assert!(ask(&deployments, "create", "apps", "replicasets"));
+    assert!(request(&deployments, "create", "apps", "replicasets"));
     let anonymous = UserInfo::anonymous();
     assert!(authorizer.authorize(&anonymous, &Attributes::path("get", "/readyz")).allowed());
-    assert!(!ask(&anonymous, "list", "", "pods"));
+    assert!(!request(&anonymous, "list", "", "pods"));
 }
 
 #[test]
-fn aggregated_roles_gather_without_a_controller() {
+fn roles_aggregate_without_a_controller() {
     let mut objects = policy_objects();
     let mut grant = binding("view", json!({"kind": "User", "name": "alice"}));
     grant["roleRef"]["kind"] = json!("ClusterRole");
@@ -126,7 +126,7 @@ fn aggregated_roles_gather_without_a_controller() {
 }
 
 #[test]
-fn a_node_gets_what_its_pods_need() {
+fn node_may_read_objects_its_pods_reference() {
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "ns"},
         "spec": {"nodeName": "n1", "serviceAccountName": "sa", "volumes": [{"name": "v", "secret": {"secretName": "s"}}]},
@@ -135,8 +135,8 @@ fn a_node_gets_what_its_pods_need() {
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
     let secret = Attributes::resource("get", "", "secrets").named("ns", "s");
     assert!(authorizer.authorize(&node("n1"), &secret).allowed());
-    let refused = authorizer.authorize(&node("n2"), &secret);
-    assert_eq!(refused.reason, "node: no relationship found between node 'n2' and this object");
+    let rejected = authorizer.authorize(&node("n2"), &secret);
+    assert_eq!(rejected.reason, "node: no relationship found between node 'n2' and this object");
     let token =
         Attributes { subresource: "token", ..Attributes::resource("create", "", "serviceaccounts").named("ns", "sa") };
     assert!(authorizer.authorize(&node("n1"), &token).allowed());
@@ -146,7 +146,7 @@ fn a_node_gets_what_its_pods_need() {
 }
 
 #[test]
-fn a_node_gets_what_its_pods_volumes_need() {
+fn node_may_read_objects_its_volumes_reference() {
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "ns"},
         "spec": {"nodeName": "n1", "volumes": [{"name": "v", "ephemeral": {"volumeClaimTemplate": {}}}]},
@@ -171,26 +171,26 @@ fn a_node_gets_what_its_pods_volumes_need() {
 }
 
 #[test]
-fn a_node_sees_its_own_requests_for_certificates() {
+fn node_may_read_its_own_certificate_requests() {
     let request = json!({
         "apiVersion": "certificates.k8s.io/v1", "kind": "PodCertificateRequest",
         "metadata": {"name": "r", "namespace": "ns"}, "spec": {"nodeName": "n1"},
     });
     let authorizer = authorizer(&Objects::of([request]));
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
-    let asked = |verb: &'static str| Attributes::resource(verb, "certificates.k8s.io", "podcertificaterequests");
-    let get = asked("get").named("ns", "r");
+    let requested = |verb: &'static str| Attributes::resource(verb, "certificates.k8s.io", "podcertificaterequests");
+    let get = requested("get").named("ns", "r");
     assert!(authorizer.authorize(&node("n1"), &get).allowed() && !authorizer.authorize(&node("n2"), &get).allowed());
-    let refused = authorizer.authorize(&node("n1"), &asked("list"));
-    assert!(!refused.allowed());
-    assert_eq!(refused.reason, "node: can only list/watch podcertificaterequests with nodeName field selector");
-    let own = Attributes { subresource: "status", ..asked("update").named("ns", "r") };
+    let rejected = authorizer.authorize(&node("n1"), &requested("list"));
+    assert!(!rejected.allowed());
+    assert_eq!(rejected.reason, "node: can only list/watch podcertificaterequests with nodeName field selector");
+    let own = Attributes { subresource: "status", ..requested("update").named("ns", "r") };
     assert!(!authorizer.authorize(&node("n1"), &own).allowed());
-    assert!(authorizer.authorize(&node("n1"), &asked("create").named("ns", "")).allowed());
+    assert!(authorizer.authorize(&node("n1"), &requested("create").named("ns", "")).allowed());
 }
 
 #[test]
-fn nobody_grants_what_they_do_not_hold() {
+fn prevents_privilege_escalation() {
     let rules = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]);
     let objects = Objects::of([role("r", rules), binding("r", json!({"kind": "User", "name": "alice"}))]);
     let authorizer = authorizer(&objects);
@@ -208,23 +208,23 @@ fn nobody_grants_what_they_do_not_hold() {
         escalation::check(&authorizer, &write)
     };
     assert!(write(json!(["get"])).is_ok());
-    let refused = write(json!(["get", "delete"])).unwrap_err();
+    let rejected = write(json!(["get", "delete"])).unwrap_err();
     let text = "roles.rbac.authorization.k8s.io \"new\" is forbidden: user \"alice\" (groups=[\"g\"]) is attempting to grant RBAC \
                 permissions not currently held:\n{APIGroups:[\"\"], Resources:[\"pods\"], Verbs:[\"delete\"]}";
-    assert_eq!(refused.message, text);
+    assert_eq!(rejected.message, text);
 }
 
 #[test]
-fn acting_as_another_must_be_allowed() {
+fn impersonation_requires_permission() {
     let authorizer = authorizer(&Objects::of([]));
     let headers =
         [("Impersonate-User".to_owned(), "bob".to_owned()), ("Impersonate-Group".to_owned(), "devs".to_owned())];
-    let asked = Attributes::resource("get", "", "pods").named("ns", "x");
+    let requested = Attributes::resource("get", "", "pods").named("ns", "x");
     let admin = UserInfo::new("admin", &["system:masters"]);
-    let bob = impersonation::apply(&authorizer, &admin, &asked, &headers).unwrap().unwrap();
+    let bob = impersonation::apply(&authorizer, &admin, &requested, &headers).unwrap().unwrap();
     assert_eq!(bob.user, UserInfo::new("bob", &["devs", "system:authenticated"]));
     assert_eq!(bob.constraint, "impersonate:user-info");
-    assert_eq!(impersonation::apply(&authorizer, &admin, &asked, &[]), Ok(None));
-    let refused = impersonation::apply(&authorizer, &UserInfo::new("eve", &[]), &asked, &headers).unwrap_err();
-    assert_eq!(refused.code, 403);
+    assert_eq!(impersonation::apply(&authorizer, &admin, &requested, &[]), Ok(None));
+    let rejected = impersonation::apply(&authorizer, &UserInfo::new("eve", &[]), &requested, &headers).unwrap_err();
+    assert_eq!(rejected.code, 403);
 }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::remote::{Answer, RemoteAuthenticator};
+use super::remote::{AuthResult, RemoteAuthenticator};
 use crate::contract::{Authenticated, UserInfo};
 use crate::webhooks::client::TIMEOUT;
 use crate::webhooks::{Remote, RetryPolicy, verdict};
@@ -35,7 +35,7 @@ struct Verdict {
 
 #[async_trait]
 impl RemoteAuthenticator for TokenWebhook {
-    async fn vouch(&self, token: &str, audiences: &[String]) -> Answer {
+    async fn authenticate_token(&self, token: &str, audiences: &[String]) -> AuthResult {
         let review = json!({
             "kind": "TokenReview",
             "apiVersion": format!("authentication.k8s.io/{}", self.version),
@@ -43,13 +43,13 @@ impl RemoteAuthenticator for TokenWebhook {
             "spec": {"token": token, "audiences": audiences},
             "status": {"user": {}},
         });
-        let patience = RetryPolicy { once: TIMEOUT, pause: self.pause, always: false };
-        let answer = self.remote.ask(review.to_string().into(), Instant::now() + TIMEOUT, &patience).await;
-        let verdict: Verdict = answer.and_then(|body| verdict("TokenReview", &body)).inspect_err(|why| {
-            tracing::error!(%why, "token authentication webhook failed");
+        let retry = RetryPolicy { once: TIMEOUT, pause: self.pause, always: false };
+        let response = self.remote.call(review.to_string().into(), Instant::now() + TIMEOUT, &retry).await;
+        let verdict: Verdict = response.and_then(|body| verdict("TokenReview", &body)).inspect_err(|reason| {
+            tracing::error!(%reason, "token authentication webhook failed");
         })?;
-        let vouched = if verdict.audiences.is_empty() { &self.audiences } else { &verdict.audiences };
-        let audiences: Vec<String> = audiences.iter().filter(|audience| vouched.contains(audience)).cloned().collect();
+        let accepted = if verdict.audiences.is_empty() { &self.audiences } else { &verdict.audiences };
+        let audiences: Vec<String> = audiences.iter().filter(|audience| accepted.contains(audience)).cloned().collect();
         if audiences.is_empty() {
             return Ok(None);
         }
@@ -68,19 +68,19 @@ mod tests {
     use crate::webhooks::Clients;
     use crate::webhooks::testing::Loopback;
 
-    async fn asked(server: &Loopback, token: &str) -> Answer {
+    async fn authenticate(server: &Loopback, token: &str) -> AuthResult {
         let webhook = TokenWebhook {
             remote: Remote::load(&Clients::new(Objects::of([])), &server.kubeconfig()).unwrap(),
             version: "v1".to_owned(),
             audiences: vec!["api".to_owned()],
             pause: Duration::from_millis(1),
         };
-        webhook.vouch(token, &["api".to_owned(), "other".to_owned()]).await
+        webhook.authenticate_token(token, &["api".to_owned(), "other".to_owned()]).await
     }
 
     /// The exchange from the webhook token authentication documentation.
     #[tokio::test]
-    async fn the_webhook_says_whose_a_token_is() {
+    async fn webhook_authenticates_tokens() {
         let server = Loopback::start(|review| {
             let user =
                 json!({"username": "jane@example.com", "uid": "42", "groups": ["developers"], "extra": {"a": ["b"]}});
@@ -94,29 +94,29 @@ mod tests {
             (200, json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "status": status}))
         })
         .await;
-        let jane = asked(&server, "jane").await.unwrap().unwrap();
+        let jane = authenticate(&server, "jane").await.unwrap().unwrap();
         assert_eq!((jane.user.name.as_str(), jane.user.uid.as_str()), ("jane@example.com", "42"));
         assert_eq!(
             (jane.user.groups, jane.user.extra["a"].clone()),
             (vec!["developers".to_owned()], vec!["b".to_owned()])
         );
         assert_eq!(jane.audiences, ["api"]);
-        assert_eq!(asked(&server, "jane-elsewhere").await.unwrap().unwrap().audiences, ["other"]);
-        assert!(asked(&server, "jane-nowhere").await.unwrap().is_none());
-        assert!(asked(&server, "nobody").await.unwrap().is_none());
-        assert_eq!(asked(&server, "expired").await.unwrap_err(), "Credentials are expired");
-        let sent = &server.heard()[0];
+        assert_eq!(authenticate(&server, "jane-elsewhere").await.unwrap().unwrap().audiences, ["other"]);
+        assert!(authenticate(&server, "jane-nowhere").await.unwrap().is_none());
+        assert!(authenticate(&server, "nobody").await.unwrap().is_none());
+        assert_eq!(authenticate(&server, "expired").await.unwrap_err(), "Credentials are expired");
+        let sent = &server.received()[0];
         assert_eq!(sent["apiVersion"], "authentication.k8s.io/v1");
         assert_eq!(sent["spec"], json!({"token": "jane", "audiences": ["api", "other"]}));
     }
 
     #[tokio::test]
-    async fn what_may_pass_is_tried_again_and_not_for_ever() {
+    async fn transient_errors_have_limited_retries() {
         let server =
             Loopback::start(|review| (if review["spec"]["token"] == "forbidden" { 403 } else { 500 }, json!({}))).await;
-        assert!(asked(&server, "any").await.is_err());
-        assert_eq!(server.heard().len(), 5);
-        assert!(asked(&server, "forbidden").await.is_err());
-        assert_eq!(server.heard().len(), 6);
+        assert!(authenticate(&server, "any").await.is_err());
+        assert_eq!(server.received().len(), 5);
+        assert!(authenticate(&server, "forbidden").await.is_err());
+        assert_eq!(server.received().len(), 6);
     }
 }

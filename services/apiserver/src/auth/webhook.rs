@@ -22,28 +22,28 @@ pub(super) use conditions::Conditions;
 use review::Version;
 
 /// The maximum number of cached responses.
-const MOST: usize = 8192;
+const MAX_CACHED: usize = 8192;
 /// A response is cached only if the caller-controlled attributes are shorter than this.
-const LONGEST: usize = 10_000;
+const MAX_CACHED_ATTRIBUTE_BYTES: usize = 10_000;
 /// The initial retry backoff.
-const PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The webhook authorizer.
 pub(crate) struct Webhook {
     name: String,
     remote: Remote,
     version: Version,
-    patience: RetryPolicy,
+    retry: RetryPolicy,
     /// The verdict when the call fails.
-    silence: Verdict,
+    failure_verdict: Verdict,
     conditions: Conditions,
     /// The cache TTLs for allowed requests and for all others.
-    lives: [Duration; 2],
-    answers: LookupCache<Decision, Digest>,
+    ttls: [Duration; 2],
+    cache: LookupCache<Decision, Digest>,
 }
 
 /// A request to the webhook.
-pub(crate) struct Question {
+pub(crate) struct ReviewRequest {
     spec: Value,
     /// The cache key.
     pub(super) key: Digest,
@@ -56,83 +56,87 @@ impl Webhook {
     /// The webhook that a configuration describes.
     pub(crate) fn new(name: &str, hook: &Hook, clients: &Clients) -> Result<Self, String> {
         let version = Version::of(&hook.subject_access_review_version)?;
-        let place = hook.connection_info.kube_config_file.as_deref().ok_or("the webhook has no kubeConfigFile")?;
+        let kubeconfig = hook.connection_info.kube_config_file.as_deref().ok_or("the webhook has no kubeConfigFile")?;
         let conditions = Conditions::read(hook.conditions(), &Path::nil());
-        let life = |counts: bool, ttl: Duration| if counts { ttl } else { Duration::ZERO };
+        let cache_ttl = |counts: bool, ttl: Duration| if counts { ttl } else { Duration::ZERO };
         Ok(Self {
             name: name.to_owned(),
-            remote: Remote::load(clients, place)?,
+            remote: Remote::load(clients, kubeconfig)?,
             version,
-            patience: RetryPolicy { once: hook.timeout.time(), pause: PAUSE, always: false },
-            silence: if hook.failure_policy == "Deny" { Verdict::Deny } else { Verdict::NoOpinion },
+            retry: RetryPolicy { once: hook.timeout.time(), pause: INITIAL_BACKOFF, always: false },
+            failure_verdict: if hook.failure_policy == "Deny" { Verdict::Deny } else { Verdict::NoOpinion },
             conditions: conditions.map_err(|errors| field::aggregate(&errors))?,
-            lives: [
-                life(hook.cache_authorized_requests, hook.authorized_ttl.time()),
-                life(hook.cache_unauthorized_requests, hook.unauthorized_ttl.time()),
+            ttls: [
+                cache_ttl(hook.cache_authorized_requests, hook.authorized_ttl.time()),
+                cache_ttl(hook.cache_unauthorized_requests, hook.unauthorized_ttl.time()),
             ],
-            answers: LookupCache::new(MOST),
+            cache: LookupCache::new(MAX_CACHED),
         })
     }
 
     /// The review to send for a request, or the decision if the webhook is not to be called.
-    pub(super) fn question(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Result<Question, Decision> {
+    pub(super) fn review_request(
+        &self,
+        user: &UserInfo,
+        attributes: &Attributes<'_>,
+    ) -> Result<ReviewRequest, Decision> {
         if !self.conditions.is_empty() {
             match self.conditions.hold(&review::spec(user, attributes, true)) {
                 Ok(true) => {}
                 Ok(false) => return Err(Decision::no_opinion("")),
-                Err(why) => return Err(self.failed(why)),
+                Err(reason) => return Err(self.failed(reason)),
             }
         }
         let spec = review::spec(user, attributes, false);
         let a = attributes;
-        let said = [a.namespace, a.verb, a.group, a.version, a.resource, a.subresource, a.name, a.path];
-        let is_short = said.iter().map(|text| text.len()).sum::<usize>() < LONGEST;
-        Ok(Question { key: digest(&spec.to_string()), spec, is_short })
+        let fields = [a.namespace, a.verb, a.group, a.version, a.resource, a.subresource, a.name, a.path];
+        let is_short = fields.iter().map(|text| text.len()).sum::<usize>() < MAX_CACHED_ATTRIBUTE_BYTES;
+        Ok(ReviewRequest { key: digest(&spec.to_string()), spec, is_short })
     }
 
     /// The cached decision, if it has not expired.
-    pub(super) fn remembered(&self, question: &Question) -> Option<Decision> {
-        self.answers.get(&question.key)
+    pub(super) fn cached(&self, request: &ReviewRequest) -> Option<Decision> {
+        self.cache.get(&request.key)
     }
 
     /// Calls the webhook.
-    pub(super) async fn ask(&self, question: &Question, deadline: Instant) -> Decision {
-        let begun = Instant::now();
-        let review = self.version.review(&question.spec).to_string();
-        let answer = self.remote.ask(review.into(), deadline, &self.patience).await;
-        let answer = answer.and_then(|body| verdict::<review::Status>("SubjectAccessReview", &body));
-        let result = match &answer {
+    pub(super) async fn call(&self, request: &ReviewRequest, deadline: Instant) -> Decision {
+        let started = Instant::now();
+        let review = self.version.review(&request.spec).to_string();
+        let response = self.remote.call(review.into(), deadline, &self.retry).await;
+        let response = response.and_then(|body| verdict::<review::Status>("SubjectAccessReview", &body));
+        let result = match &response {
             Ok(_) => "success",
             Err(_) if Instant::now() >= deadline => "canceled",
-            Err(why) if why.ends_with("context deadline exceeded") => "timeout",
+            Err(reason) if reason.ends_with("context deadline exceeded") => "timeout",
             Err(_) => "error",
         };
         let labels = [("name", self.name.clone()), ("result", result.to_owned())];
         metrics::counter!("apiserver_authorization_webhook_evaluations_total", &labels).increment(1);
         metrics::histogram!("apiserver_authorization_webhook_duration_seconds", &labels)
-            .record(begun.elapsed().as_secs_f64());
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(why) => {
-                tracing::error!(webhook = self.name, %why, "authorization webhook failed");
-                if self.silence == Verdict::NoOpinion && result != "canceled" {
+            .record(started.elapsed().as_secs_f64());
+        let response = match response {
+            Ok(response) => response,
+            Err(reason) => {
+                tracing::error!(webhook = self.name, %reason, "authorization webhook failed");
+                if self.failure_verdict == Verdict::NoOpinion && result != "canceled" {
                     metrics::counter!("apiserver_authorization_webhook_evaluations_fail_open_total", &labels)
                         .increment(1);
                 }
-                return self.failed(why);
+                return self.failed(reason);
             }
         };
-        let [yes, other] = self.lives;
-        let life = if answer.allowed { yes } else { other };
-        let decision = answer.decision();
-        if question.is_short {
-            self.answers.put(question.key, decision.clone(), life);
+        let [yes, other] = self.ttls;
+        let cache_ttl = if response.allowed { yes } else { other };
+        let decision = response.decision();
+        if request.is_short {
+            self.cache.put(request.key, decision.clone(), cache_ttl);
         }
         decision
     }
 
-    fn failed(&self, why: String) -> Decision {
-        Decision { verdict: self.silence, reason: String::new(), error: Some(why) }
+    fn failed(&self, reason: String) -> Decision {
+        Decision { verdict: self.failure_verdict, reason: String::new(), error: Some(reason) }
     }
 }
 

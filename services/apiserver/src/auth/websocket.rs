@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_behind_us_sees_it() {
+    fn token_is_stripped_before_proxying() {
         let mut headers = HeaderMap::new();
         for value in [format!("a, {PREFIX}dG9rZW4"), "b".to_owned()] {
             headers.append(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_str(&value).unwrap());

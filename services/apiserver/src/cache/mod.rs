@@ -44,7 +44,7 @@ pub(crate) use selection::{Change, Selection, Shards};
 pub(crate) use state::BuiltinKinds;
 pub(crate) use writer::Feeds;
 
-use self::pending_writes::{LARGEST, Written};
+use self::pending_writes::{MAX_VALUE_BYTES, Written};
 use self::slices::Slices;
 use self::state::Shared;
 use self::writer::{NotSubscribed, Subscribe, Writer};
@@ -135,7 +135,7 @@ pub(crate) struct Subscription {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooOld {
     /// The requested revision.
-    pub(crate) asked: i64,
+    pub(crate) requested: i64,
     /// The oldest revision available.
     pub(crate) oldest: i64,
 }
@@ -168,17 +168,17 @@ impl Event {
 
     /// Returns the object to send to watchers that see the event as `change`. If the object left their selection, this
     /// is its last matching version with the event's revision, built once for all of them.
-    pub(crate) fn told(&self, change: Change) -> Arc<Stored> {
+    pub(crate) fn object_for(&self, change: Change) -> Arc<Stored> {
         let Some(previous) = self.previous.as_ref().filter(|_| change == Change::Deleted && !self.deleted) else {
             return self.object.clone();
         };
         let mut left = self.left.lock();
-        if let Some(made) = left.upgrade() {
-            return made;
+        if let Some(created) = left.upgrade() {
+            return created;
         }
-        let made = Arc::new(codec::at_revision(previous, self.revision, self.object.cause.clone()));
-        *left = Arc::downgrade(&made);
-        made
+        let created = Arc::new(codec::at_revision(previous, self.revision, self.object.cause.clone()));
+        *left = Arc::downgrade(&created);
+        created
     }
 }
 
@@ -201,7 +201,7 @@ impl Snapshot {
             Some(key) => self.unreadable.get_key_value(key.as_str()),
             None => self.unreadable.iter().find(|(key, _)| key.starts_with(&selection.prefix)),
         };
-        found.map_or(Ok(()), |(key, why)| Err(Error::Unreadable { key: key.to_string(), why: why.clone() }))
+        found.map_or(Ok(()), |(key, reason)| Err(Error::Unreadable { key: key.to_string(), reason: reason.clone() }))
     }
 }
 
@@ -277,8 +277,8 @@ impl Cache {
 
     /// Announces an object that is about to be written: the value sent to the store, and the object without its
     /// revision and cause. Unannounced and large objects are decoded when their event arrives.
-    pub(crate) fn foresee(&self, value: Bytes, object: Arc<Stored>) {
-        if value.len() <= LARGEST {
+    pub(crate) fn announce_write(&self, value: Bytes, object: Arc<Stored>) {
+        if value.len() <= MAX_VALUE_BYTES {
             let _ = self.written.try_send(Written { value, object });
         }
     }
@@ -320,13 +320,13 @@ mod tests {
     fn an_event_that_leaves_selections_is_copied_once() {
         let [before, now] = [1, 2].map(|revision| Arc::new(stored("/registry/configmaps/a/x", revision)));
         let event = Event::new(2, now.clone(), Some(before.clone()), false);
-        let left = event.told(Change::Deleted);
-        assert!(Arc::ptr_eq(&left, &event.told(Change::Deleted)) && !Arc::ptr_eq(&left, &before));
+        let left = event.object_for(Change::Deleted);
+        assert!(Arc::ptr_eq(&left, &event.object_for(Change::Deleted)) && !Arc::ptr_eq(&left, &before));
         assert_eq!((left.revision, before.revision), (2, 1));
-        assert!(Arc::ptr_eq(&now, &event.told(Change::Modified)));
+        assert!(Arc::ptr_eq(&now, &event.object_for(Change::Modified)));
         // For a deletion, the event's object is already the last version.
         let event = Event::new(2, now.clone(), Some(before), true);
-        assert!(Arc::ptr_eq(&now, &event.told(Change::Deleted)));
+        assert!(Arc::ptr_eq(&now, &event.object_for(Change::Deleted)));
     }
 
     /// The index follows every change, and a lookup does not scan the Pods of other nodes.
@@ -351,8 +351,8 @@ mod tests {
             assert_eq!(scanned, names.len(), "{fields}");
             names
         };
-        let begun = [pod("a/x", "n1", 1), pod("a/y", "n2", 2), pod("b/x", "n1", 3)].map(Arc::new);
-        resource.reset(begun.into(), Unreadable::new(), 3);
+        let started = [pod("a/x", "n1", 1), pod("a/y", "n2", 2), pod("b/x", "n1", 3)].map(Arc::new);
+        resource.reset(started.into(), Unreadable::new(), 3);
         assert_eq!(found(&mut resource, "", "spec.nodeName=n1"), ["a/x", "b/x"]);
         assert_eq!(found(&mut resource, "b/", "spec.nodeName=n1"), ["b/x"]);
         assert_eq!(found(&mut resource, "", "spec.nodeName=n1,metadata.name=x"), ["a/x", "b/x"]);

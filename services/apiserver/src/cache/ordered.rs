@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::contract::Stored;
 
 /// A chunk is split when it grows past this.
-const FULL: usize = 256;
+const MAX_CHUNK_LEN: usize = 256;
 
 type Chunk = Arc<Vec<Arc<Stored>>>;
 /// An object's sort position: the field's value (empty if there is none) and its key.
@@ -30,7 +30,7 @@ impl Ordered {
     pub(crate) fn from_sorted(items: Vec<Arc<Stored>>) -> Self {
         let len = items.len();
         let bytes = items.iter().map(|item| item.body.len()).sum();
-        let chunks = items.chunks(FULL / 2).map(|chunk| Arc::new(chunk.to_vec())).collect();
+        let chunks = items.chunks(MAX_CHUNK_LEN / 2).map(|chunk| Arc::new(chunk.to_vec())).collect();
         Self { field: None, chunks: Arc::new(chunks), len, bytes }
     }
 
@@ -54,7 +54,7 @@ impl Ordered {
     /// The object at a key.
     pub(crate) fn get(&self, key: &str) -> Option<&Arc<Stored>> {
         let chunk = self.chunks.get(self.chunk_of(("", key))?)?;
-        let at = chunk.binary_search_by(|item| place(self.field, item).cmp(&("", key))).ok()?;
+        let at = chunk.binary_search_by(|item| sort_key(self.field, item).cmp(&("", key))).ok()?;
         chunk.get(at)
     }
 
@@ -62,7 +62,7 @@ impl Ordered {
     pub(crate) fn insert(&mut self, item: Arc<Stored>) -> Option<Arc<Stored>> {
         self.bytes += item.body.len();
         let field = self.field;
-        let index = self.chunk_of(place(field, &item));
+        let index = self.chunk_of(sort_key(field, &item));
         let chunks = Arc::make_mut(&mut self.chunks);
         let Some(index) = index else {
             chunks.push(Arc::new(vec![item]));
@@ -70,7 +70,7 @@ impl Ordered {
             return None;
         };
         let chunk = Arc::make_mut(&mut chunks[index]);
-        match chunk.binary_search_by(|other| place(field, other).cmp(&place(field, &item))) {
+        match chunk.binary_search_by(|other| sort_key(field, other).cmp(&sort_key(field, &item))) {
             Ok(at) => {
                 let before = std::mem::replace(&mut chunk[at], item);
                 self.bytes -= before.body.len();
@@ -79,8 +79,8 @@ impl Ordered {
             Err(at) => {
                 chunk.insert(at, item);
                 self.len += 1;
-                if chunk.len() > FULL {
-                    let tail = chunk.split_off(FULL / 2);
+                if chunk.len() > MAX_CHUNK_LEN {
+                    let tail = chunk.split_off(MAX_CHUNK_LEN / 2);
                     chunks.insert(index + 1, Arc::new(tail));
                 }
                 None
@@ -96,8 +96,8 @@ impl Ordered {
     /// Applies an update, insertion or removal, to keep this collection in sync with another.
     pub(crate) fn change(&mut self, before: Option<&Arc<Stored>>, now: Option<&Arc<Stored>>) {
         let field = self.field;
-        if let Some(before) = before.map(|before| place(field, before))
-            && now.is_none_or(|now| place(field, now) != before)
+        if let Some(before) = before.map(|before| sort_key(field, before))
+            && now.is_none_or(|now| sort_key(field, now) != before)
         {
             self.take(before);
         }
@@ -109,7 +109,7 @@ impl Ordered {
     fn take(&mut self, from: SortKey<'_>) -> Option<Arc<Stored>> {
         let field = self.field;
         let index = self.chunk_of(from)?;
-        let at = self.chunks[index].binary_search_by(|other| place(field, other).cmp(&from)).ok()?;
+        let at = self.chunks[index].binary_search_by(|other| sort_key(field, other).cmp(&from)).ok()?;
         let chunks = Arc::make_mut(&mut self.chunks);
         let chunk = Arc::make_mut(&mut chunks[index]);
         let removed = chunk.remove(at);
@@ -139,14 +139,14 @@ impl Ordered {
         let first = self.chunk_of(start).unwrap_or(0);
         let offset = self.chunks.get(first).map_or(0, |chunk| {
             chunk.partition_point(|item| {
-                let place = place(field, item);
-                place < start || (!after.is_empty() && place == (value, after))
+                let sort_key = sort_key(field, item);
+                sort_key < start || (!after.is_empty() && sort_key == (value, after))
             })
         });
         let head = self.chunks.get(first).map(|chunk| &chunk[offset..]).unwrap_or_default();
         let tail = self.chunks.get(first + 1..).unwrap_or_default().iter().flat_map(|chunk| chunk.iter());
         head.iter().chain(tail).take_while(move |item| {
-            let (found, key) = place(field, item);
+            let (found, key) = sort_key(field, item);
             found == value && key.starts_with(prefix)
         })
     }
@@ -156,12 +156,12 @@ impl Ordered {
         if self.chunks.is_empty() {
             return None;
         }
-        let begins = |chunk: &Chunk| chunk.first().is_some_and(|item| place(self.field, item) <= sought);
+        let begins = |chunk: &Chunk| chunk.first().is_some_and(|item| sort_key(self.field, item) <= sought);
         Some(self.chunks.partition_point(begins).saturating_sub(1))
     }
 }
 
-fn place<'a>(field: Option<&str>, item: &'a Stored) -> SortKey<'a> {
+fn sort_key<'a>(field: Option<&str>, item: &'a Stored) -> SortKey<'a> {
     (field.map_or("", |field| item.field(field)), &item.key)
 }
 
@@ -176,27 +176,27 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_sorted_map(ops in proptest::collection::vec((0u32..700, any::<bool>()), 0..1500), after in 0u32..700) {
-            let mut ours = Ordered::default();
-            let mut theirs = BTreeMap::new();
+        fn behaves_like_a_sorted_map(ops in proptest::collection::vec((0u32..700, any::<bool>()), 0..1500), after in 0u32..700) {
+            let mut ordered = Ordered::default();
+            let mut model = BTreeMap::new();
             for (number, put) in ops {
                 let key = format!("/registry/pods/a/{number:04}");
                 if put {
-                    ours.insert(Arc::new(stored(&key, i64::from(number))));
-                    theirs.insert(key, i64::from(number));
+                    ordered.insert(Arc::new(stored(&key, i64::from(number))));
+                    model.insert(key, i64::from(number));
                 } else {
-                    prop_assert_eq!(ours.remove(&key).is_some(), theirs.remove(&key).is_some());
+                    prop_assert_eq!(ordered.remove(&key).is_some(), model.remove(&key).is_some());
                 }
             }
-            prop_assert_eq!(ours.len(), theirs.len());
-            prop_assert_eq!(ours.bytes(), ours.range("", "").map(|item| item.body.len()).sum::<usize>());
-            let keys: Vec<&str> = ours.range("", "").map(|item| &*item.key).collect();
-            prop_assert_eq!(keys, theirs.keys().map(String::as_str).collect::<Vec<_>>());
+            prop_assert_eq!(ordered.len(), model.len());
+            prop_assert_eq!(ordered.bytes(), ordered.range("", "").map(|item| item.body.len()).sum::<usize>());
+            let keys: Vec<&str> = ordered.range("", "").map(|item| &*item.key).collect();
+            prop_assert_eq!(keys, model.keys().map(String::as_str).collect::<Vec<_>>());
             let after = format!("/registry/pods/a/{after:04}");
-            let behind: Vec<&str> = ours.range("/registry/pods/a/", &after).map(|item| &*item.key).collect();
-            prop_assert_eq!(behind, theirs.keys().map(String::as_str).filter(|key| **key > *after).collect::<Vec<_>>());
-            prop_assert_eq!(ours.range("/registry/pods/a/", "").count(), theirs.len());
-            prop_assert_eq!(ours.range("/registry/pods/b/", "").count(), 0);
+            let behind: Vec<&str> = ordered.range("/registry/pods/a/", &after).map(|item| &*item.key).collect();
+            prop_assert_eq!(behind, model.keys().map(String::as_str).filter(|key| **key > *after).collect::<Vec<_>>());
+            prop_assert_eq!(ordered.range("/registry/pods/a/", "").count(), model.len());
+            prop_assert_eq!(ordered.range("/registry/pods/b/", "").count(), 0);
         }
     }
 

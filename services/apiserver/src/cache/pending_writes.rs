@@ -18,10 +18,10 @@ use crate::storage::follow::key_of;
 const QUEUE: usize = 256;
 /// The maximum number of writes held while awaiting their event: those that were queued, and those already in flight
 /// before them.
-const MOST: usize = 2 * QUEUE;
+const MAX_PENDING: usize = 2 * QUEUE;
 /// Larger values are not held. Writes that never commit stay here for a while, and must not let a client exhaust
 /// memory.
-pub(super) const LARGEST: usize = 64 << 10;
+pub(super) const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// An object being written to the store.
 pub(super) struct Written {
@@ -57,7 +57,7 @@ impl PendingWrites {
     pub(super) fn listen(&mut self) {
         let mut announced = self.announced.lock();
         while let Ok(written) = announced.try_recv() {
-            if self.by_key.len() >= MOST {
+            if self.by_key.len() >= MAX_PENDING {
                 self.by_key.clear();
             }
             self.by_key.insert(written.object.key.clone(), written);
@@ -101,7 +101,7 @@ mod tests {
     async fn after(value: &Bytes, events: &[&Bytes]) -> Vec<Option<Arc<Stored>>> {
         let (cache, feed) = synced(5).await;
         let Written { value, object } = written(value);
-        cache.foresee(value, object);
+        cache.announce_write(value, object);
         let mut found = Vec::new();
         for (revision, value) in (6..).zip(events) {
             let value = Bytes::clone(value);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_own_event_is_not_read() {
+    async fn own_write_is_not_decoded_again() {
         let (ours, other) = (Bytes::from_static(b"ours"), Bytes::from_static(b"not ours"));
         let found = after(&ours, &[&ours, &other, &ours]).await;
         let [Some(found), None, None] = &found[..] else { panic!("{found:?}") };
@@ -124,19 +124,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn little_is_kept_of_what_may_come_to_nothing() {
-        for (length, is_kept) in [(LARGEST, true), (LARGEST + 1, false)] {
+    async fn pending_writes_are_bounded() {
+        for (length, is_cached) in [(MAX_VALUE_BYTES, true), (MAX_VALUE_BYTES + 1, false)] {
             let value = Bytes::from(vec![b'x'; length]);
-            assert_eq!(after(&value, &[&value]).await[0].is_some(), is_kept, "{length}");
+            assert_eq!(after(&value, &[&value]).await[0].is_some(), is_cached, "{length}");
         }
         let (sender, announced) = channel();
         let mut pending_writes = PendingWrites::new(announced);
-        for at in 0..3 * MOST {
+        for at in 0..3 * MAX_PENDING {
             let Written { value, object } = written(&Bytes::new());
             let object = Arc::new(Stored { key: format!("{KEY}{at}").into(), ..(*object).clone() });
-            sender.try_send(Written { value, object }).unwrap_or_else(|_| panic!("the actor was told of {at}"));
+            sender.try_send(Written { value, object }).unwrap_or_else(|_| panic!("{at} was announced"));
             pending_writes.listen();
-            assert!(pending_writes.by_key.len() <= MOST);
+            assert!(pending_writes.by_key.len() <= MAX_PENDING);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use trireme_telemetry::Cause;
 
 use super::slices::Slices;
-use super::watchers::{Reach, Watcher, Watchers};
+use super::watchers::{Delivery, Watcher, Watchers};
 use super::{Begin, Event, NODE, Ordered, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, queue};
 use crate::contract::Stored;
 use crate::storage::codec;
@@ -74,25 +74,25 @@ impl Resource {
         }
         self.items = Ordered::from_sorted(items);
         self.unreadable = Arc::new(unreadable);
-        self.begin_anew(revision);
+        self.expire_history(revision);
     }
 
     /// Records an unreadable new version of an object, and stops serving the previous one. Watchers must relist, and
     /// that list fails: an existing object must not look deleted.
-    pub(super) fn lose(&mut self, key: &str, why: String, revision: i64) {
+    pub(super) fn mark_unreadable(&mut self, key: &str, reason: String, revision: i64) {
         self.remove(key);
-        Arc::make_mut(&mut self.unreadable).insert(key.into(), why);
-        self.begin_anew(revision);
+        Arc::make_mut(&mut self.unreadable).insert(key.into(), reason);
+        self.expire_history(revision);
     }
 
     /// Adds a previously unreadable object. Watchers must relist, because the object is not new.
     pub(super) fn find(&mut self, object: Stored, revision: i64) {
-        self.can_be_read(&object.key);
+        self.mark_readable(&object.key);
         self.insert(Arc::new(object));
-        self.begin_anew(revision);
+        self.expire_history(revision);
     }
 
-    fn begin_anew(&mut self, revision: i64) {
+    fn expire_history(&mut self, revision: i64) {
         self.last = revision;
         self.floor = revision;
         self.history.clear();
@@ -101,7 +101,7 @@ impl Resource {
         self.watchers.expire();
     }
 
-    fn can_be_read(&mut self, key: &str) {
+    fn mark_readable(&mut self, key: &str) {
         if self.unreadable.contains_key(key) {
             Arc::make_mut(&mut self.unreadable).remove(key);
             self.changed = true;
@@ -109,17 +109,17 @@ impl Resource {
     }
 
     /// Adds a new version of an object.
-    pub(super) fn put(&mut self, object: Stored) -> Reach {
-        self.can_be_read(&object.key);
+    pub(super) fn put(&mut self, object: Stored) -> Delivery {
+        self.mark_readable(&object.key);
         let object = Arc::new(object);
         let previous = self.insert(object.clone());
         self.record(Event::new(object.revision, object, previous, false))
     }
 
     /// Removes an object. Does nothing if it is absent.
-    pub(super) fn delete(&mut self, key: &str, revision: i64, cause: Option<Arc<Cause>>) -> Reach {
-        self.can_be_read(key);
-        let Some(previous) = self.remove(key) else { return Reach::default() };
+    pub(super) fn delete(&mut self, key: &str, revision: i64, cause: Option<Arc<Cause>>) -> Delivery {
+        self.mark_readable(key);
+        let Some(previous) = self.remove(key) else { return Delivery::default() };
         let object = Arc::new(codec::at_revision(&previous, revision, cause));
         self.record(Event::new(revision, object, Some(previous), true))
     }
@@ -145,7 +145,7 @@ impl Resource {
         }
     }
 
-    fn record(&mut self, event: Event) -> Reach {
+    fn record(&mut self, event: Event) -> Delivery {
         self.changed = true;
         self.last = event.revision;
         let event = Arc::new(event);
@@ -156,7 +156,7 @@ impl Resource {
             self.history_bytes -= oldest.object.body.len();
             self.floor = oldest.revision;
         }
-        self.watchers.tell(&event)
+        self.watchers.dispatch(&event)
     }
 
     /// Starts a watch; `head` is the revision that the cache has reached.
@@ -170,15 +170,15 @@ impl Resource {
         let mut backlog = VecDeque::new();
         let (snapshot, after) = match begin {
             Begin::Now => (Some(self.snapshot()), head),
-            Begin::After(asked) if asked < self.floor => return Err(TooOld { asked, oldest: self.floor }),
-            Begin::After(asked) => {
-                let first = self.history.partition_point(|event| event.revision <= asked);
+            Begin::After(requested) if requested < self.floor => return Err(TooOld { requested, oldest: self.floor }),
+            Begin::After(requested) => {
+                let first = self.history.partition_point(|event| event.revision <= requested);
                 for event in self.history.range(first..) {
                     if let Some(change) = selection.change(event) {
                         backlog.push_back((change, event.clone()));
                     }
                 }
-                (None, head.max(asked))
+                (None, head.max(requested))
             }
         };
         let (sender, events) = queue::channel();
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_resumes_without_gap_and_double() {
+    fn watch_resumes_without_gaps_or_duplicates() {
         let mut resource = Resource::new(slot());
         resource.reset(vec![Arc::new(stored("/registry/configmaps/a/x", 5))], Unreadable::new(), 10);
         resource.put(stored("/registry/configmaps/a/x", 11));
@@ -266,7 +266,7 @@ mod tests {
         let mut from_the_begin = watch(&mut resource, 10).unwrap();
         let all = [(Change::Modified, 11), (Change::Added, 12), (Change::Deleted, 13)];
         assert_eq!(revisions(&mut from_the_begin), all);
-        assert_eq!(watch(&mut resource, 9).unwrap_err(), TooOld { asked: 9, oldest: 10 });
+        assert_eq!(watch(&mut resource, 9).unwrap_err(), TooOld { requested: 9, oldest: 10 });
     }
 
     #[test]
@@ -283,27 +283,27 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_watcher_is_cut_off_behind_what_it_has() {
+    fn slow_watcher_is_closed_after_its_queued_events() {
         let mut resource = Resource::new(slot());
         resource.reset(Vec::new(), Unreadable::new(), 0);
         let mut subscription = watch(&mut resource, 0).unwrap();
-        let mut cut = 0;
+        let mut disconnected = 0;
         for revision in 1..=i64::try_from(queue::MAX_EVENTS).unwrap() + 1 {
-            cut += resource.put(stored("/registry/configmaps/a/x", revision)).cut;
+            disconnected += resource.put(stored("/registry/configmaps/a/x", revision)).disconnected;
         }
-        assert_eq!(cut, 1);
+        assert_eq!(disconnected, 1);
         assert_eq!(resource.watchers(), 0);
         assert_eq!(revisions(&mut subscription).len(), queue::MAX_EVENTS);
         assert!(subscription.events.try_recv().is_err());
     }
 
     #[test]
-    fn what_cannot_be_read_is_not_served_as_it_was() {
+    fn unreadable_object_hides_its_previous_version() {
         let (x, y) = ("/registry/configmaps/a/x", "/registry/configmaps/a/y");
         let mut resource = Resource::new(slot());
         resource.reset(vec![Arc::new(stored(x, 5)), Arc::new(stored(y, 6))], Unreadable::new(), 10);
         let mut subscription = watch(&mut resource, 10).unwrap();
-        resource.lose(x, "no key".to_owned(), 11);
+        resource.mark_unreadable(x, "no key".to_owned(), 11);
         resource.publish();
         // No deletion is reported. The watch ends, and cannot resume from before the loss.
         assert!(matches!(subscription.events.try_recv(), Ok(Dispatch::Expired)));
@@ -318,7 +318,7 @@ mod tests {
         resource.put(stored(x, 12));
         resource.publish();
         assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
-        resource.lose(y, "no key".to_owned(), 13);
+        resource.mark_unreadable(y, "no key".to_owned(), 13);
         resource.delete(y, 14, None);
         resource.publish();
         assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
@@ -326,20 +326,20 @@ mod tests {
 
     /// More objects become visible without a write, so derived data must be rebuilt.
     #[test]
-    fn what_is_opened_late_is_another_edition() {
+    fn late_decryption_starts_a_new_edition() {
         let x = "/registry/configmaps/a/x";
         let mut resource = Resource::new(slot());
         resource.reset(Vec::new(), Unreadable::from([(x.into(), "no key".to_owned())]), 10);
         resource.publish();
-        let sealed = resource.slot.snapshot.load_full();
+        let encrypted = resource.slot.snapshot.load_full();
         resource.publish();
-        assert_eq!(resource.slot.snapshot.load().edition, sealed.edition, "nothing has changed");
+        assert_eq!(resource.slot.snapshot.load().edition, encrypted.edition, "nothing has changed");
         resource.find(stored(x, 5), 10);
         resource.publish();
         let opened = resource.slot.snapshot.load_full();
-        assert!(sealed.items.get(x).is_none() && opened.items.get(x).is_some());
-        assert_eq!(opened.revision, sealed.revision);
-        assert_ne!(opened.edition, sealed.edition);
+        assert!(encrypted.items.get(x).is_none() && opened.items.get(x).is_some());
+        assert_eq!(opened.revision, encrypted.revision);
+        assert_ne!(opened.edition, encrypted.edition);
     }
 
     #[test]

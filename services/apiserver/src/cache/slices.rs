@@ -24,7 +24,7 @@ pub(super) struct Slices {
 impl Slices {
     /// Returns a Service's EndpointSlices.
     pub(super) fn of(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
-        self.known.read().get(place(namespace, service).as_str()).cloned().unwrap_or_default()
+        self.known.read().get(service_key(namespace, service).as_str()).cloned().unwrap_or_default()
     }
 
     /// Replaces the contents with these slices.
@@ -46,27 +46,27 @@ impl Slices {
     }
 }
 
-fn place(namespace: &str, service: &str) -> String {
+fn service_key(namespace: &str, service: &str) -> String {
     format!("{namespace}/{service}")
 }
 
-fn place_of(slice: &Stored) -> Option<String> {
-    slice.label(SERVICE).map(|service| place(&slice.namespace, service))
+fn service_key_of(slice: &Stored) -> Option<String> {
+    slice.label(SERVICE).map(|service| service_key(&slice.namespace, service))
 }
 
 fn add(known: &mut Known, slice: &Arc<Stored>) {
-    let Some(place) = place_of(slice) else { return };
-    let slices = known.entry(place.into()).or_default();
+    let Some(service_key) = service_key_of(slice) else { return };
+    let slices = known.entry(service_key.into()).or_default();
     let at = slices.partition_point(|other| other.key < slice.key);
     slices.insert(at, slice.clone());
 }
 
 fn take(known: &mut Known, slice: &Stored) {
-    let Some(place) = place_of(slice) else { return };
-    let Some(slices) = known.get_mut(place.as_str()) else { return };
+    let Some(service_key) = service_key_of(slice) else { return };
+    let Some(slices) = known.get_mut(service_key.as_str()) else { return };
     slices.retain(|other| other.key != slice.key);
     if slices.is_empty() {
-        known.remove(place.as_str());
+        known.remove(service_key.as_str());
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_finds_its_own_whatever_happens_to_them() {
+    fn index_follows_slice_changes() {
         let slices = Arc::new(Slices::default());
         let of = |service: &str| -> Vec<(String, i64)> {
             slices.of("a", service).iter().map(|slice| (slice.name.to_string(), slice.revision)).collect()
@@ -112,7 +112,7 @@ mod tests {
         resource.put(slice("other", "web", 9));
         assert_eq!((of("web"), of("db")), (named(&[("other", 9), ("web-0", 6), ("web-1", 8)]), named(&[])));
         resource.delete(&key("other"), 10, None);
-        resource.lose(&key("web-0"), "no key".to_owned(), 11);
+        resource.mark_unreadable(&key("web-0"), "no key".to_owned(), 11);
         assert_eq!(of("web"), named(&[("web-1", 8)]));
         resource.find(slice("web-0", "web", 11), 12);
         assert_eq!(of("web"), named(&[("web-0", 11), ("web-1", 8)]));

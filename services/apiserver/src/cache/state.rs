@@ -238,9 +238,9 @@ impl State {
         for kv in &items {
             match self.read(kv) {
                 Some((resource, Ok(stored))) => sorted.entry(resource).or_default().push(Arc::new(stored)),
-                Some((resource, Err(why))) => {
+                Some((resource, Err(reason))) => {
                     let key = key_of(kv).unwrap_or_default().into();
-                    unreadable.entry(resource.to_owned()).or_default().insert(key, why);
+                    unreadable.entry(resource.to_owned()).or_default().insert(key, reason);
                 }
                 None => strays.push(kv.clone()),
             }
@@ -256,7 +256,7 @@ impl State {
     }
 
     fn revision(&mut self, revision: i64, events: Vec<mvccpb::Event>) {
-        let (mut told, mut defines) = (0, false);
+        let (mut delivered, mut defines) = (0, false);
         let mut span = None;
         for event in events {
             let Some(kv) = &event.kv else { continue };
@@ -289,21 +289,21 @@ impl State {
                 let Some(resource) = self.resources.get_mut(&resource) else { continue };
                 match read {
                     Ok(stored) => resource.put(stored),
-                    Err(why) => {
-                        resource.lose(key_of(kv).unwrap_or_default(), why, revision);
+                    Err(reason) => {
+                        resource.mark_unreadable(key_of(kv).unwrap_or_default(), reason, revision);
                         self.keep_locked(kv);
                         continue;
                     }
                 }
             };
-            told += reach.told;
-            if reach.cut > 0 {
-                metrics::counter!("apiserver_terminated_watchers_total").increment(reach.cut as u64);
-                tracing::warn!(watchers = reach.cut, "terminated slow watchers");
+            delivered += reach.delivered;
+            if reach.disconnected > 0 {
+                metrics::counter!("apiserver_terminated_watchers_total").increment(reach.disconnected as u64);
+                tracing::warn!(watchers = reach.disconnected, "terminated slow watchers");
             }
         }
         if let Some(span) = span {
-            span.attribute("watch.told", i64::try_from(told).unwrap_or(i64::MAX));
+            span.attribute("watch.told", i64::try_from(delivered).unwrap_or(i64::MAX));
         }
         if defines {
             self.define(revision);
@@ -335,7 +335,7 @@ impl State {
             let (mut items, mut unreadable) = (Vec::new(), lost);
             let mut take = |key: &str, read: Result<Stored, String>| match read {
                 Ok(stored) => items.push(Arc::new(stored)),
-                Err(why) => _ = unreadable.insert(key.into(), why),
+                Err(reason) => _ = unreadable.insert(key.into(), reason),
             };
             for object in known {
                 // Decode it as if it were read from the store now.
@@ -377,8 +377,8 @@ impl State {
         let codec = &resource.slot.codec;
         let read = self
             .encryption
-            .open(&codec.kind.group_resource(), key, &kv.value)
-            .and_then(|opened| codec.read(key, &opened.value, kv.mod_revision, read_cause(kv)));
+            .decrypt(&codec.kind.group_resource(), key, &kv.value)
+            .and_then(|decrypted| codec.read(key, &decrypted.value, kv.mod_revision, read_cause(kv)));
         if let Err(error) = &read {
             tracing::error!(%error, "skipping a stored value that cannot be decoded");
         }

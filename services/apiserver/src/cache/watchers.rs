@@ -37,9 +37,9 @@ pub(super) struct Watchers {
 
 /// How many watchers received an event, and how many were disconnected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Reach {
-    pub(super) told: usize,
-    pub(super) cut: usize,
+pub(super) struct Delivery {
+    pub(super) delivered: usize,
+    pub(super) disconnected: usize,
 }
 
 // === impl Watchers ===
@@ -53,27 +53,27 @@ impl Watchers {
         let selection = watcher.selection.clone();
         let mut fields = FIELDS.iter().zip(&mut self.by_field);
         let by_field = fields.find_map(|(field, index)| selection.requires(field).map(|value| (index, value)));
-        let (index, place) = match (&selection.key, by_field) {
+        let (index, entry) = match (&selection.key, by_field) {
             (Some(key), _) => (&mut self.by_key, key.as_str()),
             (None, Some(found)) => found,
             (None, None) => (&mut self.by_key, directory(&selection.prefix)),
         };
-        index.entry(place.into()).or_default().push(watcher);
+        index.entry(entry.into()).or_default().push(watcher);
         self.len += 1;
     }
 
     /// Dispatches an event to the watchers that match the object's new or previous version.
-    pub(super) fn tell(&mut self, event: &Arc<Event>) -> Reach {
-        let mut reach = Reach::default();
+    pub(super) fn dispatch(&mut self, event: &Arc<Event>) -> Delivery {
+        let mut reach = Delivery::default();
         let key = &*event.object.key;
-        for end in (0..=key.len()).filter(|end| is_place(key, *end)) {
-            self.len -= tell(&mut self.by_key, &key[..end], event, &mut reach);
+        for end in (0..=key.len()).filter(|end| is_index_key(key, *end)) {
+            self.len -= dispatch(&mut self.by_key, &key[..end], event, &mut reach);
         }
         for (field, index) in FIELDS.iter().zip(&mut self.by_field).filter(|(_, index)| !index.is_empty()) {
             let now = value(&event.object, field);
             let before = event.previous.as_ref().map(|previous| value(previous, field));
             for value in before.filter(|before| *before != now).into_iter().chain([now]) {
-                self.len -= tell(index, value, event, &mut reach);
+                self.len -= dispatch(index, value, event, &mut reach);
             }
         }
         reach
@@ -105,19 +105,19 @@ impl Watchers {
 
 impl Watcher {
     /// Sends the event if it matches the selection. Returns false if the watcher has closed or is being disconnected.
-    fn tell(&self, event: &Arc<Event>, reach: &mut Reach) -> bool {
+    fn dispatch(&self, event: &Arc<Event>, reach: &mut Delivery) -> bool {
         if event.revision <= self.after {
             return true;
         }
         let Some(change) = self.selection.change(event) else { return !self.events.is_closed() };
         match self.events.try_send(Dispatch::Event(change, event.clone())) {
             Ok(()) => {
-                reach.told += 1;
+                reach.delivered += 1;
                 true
             }
             Err(TrySendError::Closed(())) => false,
             Err(TrySendError::Full(())) => {
-                reach.cut += 1;
+                reach.disconnected += 1;
                 false
             }
         }
@@ -125,19 +125,19 @@ impl Watcher {
 }
 
 /// Dispatches to the watchers of one index entry. Returns how many of them were removed.
-fn tell(index: &mut Index, place: &str, event: &Arc<Event>, reach: &mut Reach) -> usize {
-    let Some(here) = index.get_mut(place) else { return 0 };
+fn dispatch(index: &mut Index, entry: &str, event: &Arc<Event>, reach: &mut Delivery) -> usize {
+    let Some(here) = index.get_mut(entry) else { return 0 };
     let before = here.len();
-    here.retain(|watcher| watcher.tell(event, reach));
+    here.retain(|watcher| watcher.dispatch(event, reach));
     let left = here.len();
     if left == 0 {
-        index.remove(place);
+        index.remove(entry);
     }
     before - left
 }
 
 /// Whether this prefix of a key can be an index entry: the whole key, or a part up to a slash.
-fn is_place(key: &str, end: usize) -> bool {
+fn is_index_key(key: &str, end: usize) -> bool {
     end == 0 || end == key.len() || key.as_bytes()[end - 1] == b'/'
 }
 
@@ -176,10 +176,10 @@ mod tests {
         events
     }
 
-    fn told(events: &mut queue::Receiver) -> Option<Change> {
-        let told = events.try_recv().ok();
-        assert!(events.try_recv().is_err(), "told twice");
-        told.map(|told| match told {
+    fn object_for(events: &mut queue::Receiver) -> Option<Change> {
+        let delivered = events.try_recv().ok();
+        assert!(events.try_recv().is_err(), "delivered twice");
+        delivered.map(|delivered| match delivered {
             Dispatch::Event(change, _) => change,
             Dispatch::Expired => panic!("expired"),
         })
@@ -187,7 +187,7 @@ mod tests {
 
     /// A bound Pod leaves the watch of unscheduled Pods and enters its kubelet's watch.
     #[test]
-    fn a_change_of_node_is_told_on_both_sides_and_nowhere_else() {
+    fn node_change_notifies_only_old_and_new_node() {
         let mut watchers = Watchers::default();
         let mut on = |node: &str| watch(&mut watchers, by_fields("/registry/pods/", &format!("spec.nodeName={node}")));
         let (mut waiting, mut bound, other) = (on(""), on("n1"), on("n2"));
@@ -196,12 +196,18 @@ mod tests {
         let event = |node: &str, previous: Option<Arc<Stored>>, deleted| {
             Arc::new(Event::new(2, pod("x", node, 2), previous, deleted))
         };
-        assert_eq!(watchers.tell(&event("n1", Some(pod("x", "", 1)), false)), Reach { told: 2, cut: 0 });
-        assert_eq!((told(&mut waiting), told(&mut bound)), (Some(Change::Deleted), Some(Change::Added)));
+        assert_eq!(
+            watchers.dispatch(&event("n1", Some(pod("x", "", 1)), false)),
+            Delivery { delivered: 2, disconnected: 0 }
+        );
+        assert_eq!((object_for(&mut waiting), object_for(&mut bound)), (Some(Change::Deleted), Some(Change::Added)));
         assert_eq!(watchers.len(), 3);
-        assert_eq!(watchers.tell(&event("n1", Some(pod("x", "n1", 1)), true)), Reach { told: 1, cut: 0 });
-        assert_eq!((told(&mut waiting), told(&mut bound)), (None, Some(Change::Deleted)));
-        watchers.tell(&event("n2", None, false));
+        assert_eq!(
+            watchers.dispatch(&event("n1", Some(pod("x", "n1", 1)), true)),
+            Delivery { delivered: 1, disconnected: 0 }
+        );
+        assert_eq!((object_for(&mut waiting), object_for(&mut bound)), (None, Some(Change::Deleted)));
+        watchers.dispatch(&event("n2", None, false));
         assert_eq!(watchers.len(), 2);
         drop(waiting);
         watchers.sweep();
@@ -209,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn everyone_is_told_what_its_selection_says() {
+    fn watchers_receive_matching_events() {
         let (all, a, b) = ("/registry/pods/", "/registry/pods/a/", "/registry/pods/b/");
         let one = |name: &str| Selection { key: Some(format!("{a}{name}")), ..by_fields(a, &format!("{NAME}={name}")) };
         let selections = [
@@ -240,9 +246,9 @@ mod tests {
             let event = Arc::new(Event::new(2, pod(name, now, 2), previous, deleted));
             let mut watchers = Watchers::default();
             let mut watches: Vec<_> = selections.iter().map(|one| watch(&mut watchers, one.clone())).collect();
-            watchers.tell(&event);
+            watchers.dispatch(&event);
             for (selection, events) in selections.iter().zip(&mut watches) {
-                assert_eq!(told(events), selection.change(&event), "{event:?} {selection:?}");
+                assert_eq!(object_for(events), selection.change(&event), "{event:?} {selection:?}");
             }
         }
     }

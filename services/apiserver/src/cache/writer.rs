@@ -1,6 +1,6 @@
 //! The supervised actor that is the cache's only writer.
 //!
-//! The feed reaches it as a stream of batches, so no event waits for a response. After a panic, its watchers are told to
+//! The feed reaches it as a stream of batches, so no event waits for a response. After a panic, its watchers have to
 //! relist, and a new actor requests a new feed, which starts with a full list.
 
 use actix::{Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message};
@@ -16,13 +16,13 @@ use crate::storage::Encryption;
 use crate::storage::follow::Feed;
 
 /// The maximum number of feed messages that are queued.
-const FEED: usize = 1024;
+const FEED_CAPACITY: usize = 1024;
 /// The maximum number of feed messages applied before publishing.
-const BATCH: usize = 256;
+const MAX_BATCH: usize = 256;
 /// The maximum number of watches that are being started.
-const MAILBOX: usize = 256;
+const MAILBOX_CAPACITY: usize = 256;
 /// How often closed watchers of idle resources, and pending writes that never committed, are removed.
-const SWEEP: std::time::Duration = std::time::Duration::from_secs(30);
+const SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Yields the channel on which the writer expects the store's contents: once at startup, and again after each restart.
 /// The writer stops when its channel is dropped.
@@ -65,11 +65,11 @@ impl Writer {
         let (feeds, requested) = mpsc::channel(1);
         let create = move || Self {
             encryption: shared.encryption.clone(),
-            plugin_responses: Some(shared.encryption.answers()),
+            plugin_responses: Some(shared.encryption.plugin_responses()),
             state: State::new(shared.clone()),
             feeds: feeds.clone(),
         };
-        (actor::spawn("watch cache", create, Limits { mailbox: MAILBOX, ..Limits::default() }), requested)
+        (actor::spawn("watch cache", create, Limits { mailbox: MAILBOX_CAPACITY, ..Limits::default() }), requested)
     }
 
     /// Retries undecryptable values each time that a KMS plugin responds, until none is left.
@@ -83,7 +83,7 @@ impl Writer {
         let keys_fetched = responded.into_actor(self).then(|responses, writer: &mut Self, _| {
             let (encryption, values) = (writer.encryption.clone(), writer.state.locked_values());
             let fetch = async move {
-                encryption.learn(values.iter()).await;
+                encryption.fetch_key(values.iter()).await;
                 responses
             };
             fetch.into_actor(writer)
@@ -101,7 +101,7 @@ impl Actor for Writer {
 
     fn started(&mut self, context: &mut Context<Self>) {
         context.add_stream(batches(self.feeds.clone(), self.encryption.clone()));
-        context.run_interval(SWEEP, |writer, _| writer.state.sweep());
+        context.run_interval(SWEEP_INTERVAL, |writer, _| writer.state.sweep());
     }
 }
 
@@ -133,15 +133,15 @@ impl Handler<Subscribe> for Writer {
 /// Requests a feed, and yields whatever has arrived on it.
 fn batches(feeds: mpsc::Sender<mpsc::Sender<Feed>>, encryption: Encryption) -> impl Stream<Item = Batch> {
     stream! {
-        let (sender, mut feed) = mpsc::channel(FEED);
+        let (sender, mut feed) = mpsc::channel(FEED_CAPACITY);
         // If nothing takes the sender, the feed is closed.
         drop(feeds.send(sender).await);
         loop {
             let mut batch = Vec::new();
-            if feed.recv_many(&mut batch, BATCH).await == 0 {
+            if feed.recv_many(&mut batch, MAX_BATCH).await == 0 {
                 break;
             }
-            encryption.learn(batch.iter().flat_map(Feed::values)).await;
+            encryption.fetch_key(batch.iter().flat_map(Feed::values)).await;
             yield Batch(batch);
         }
     }

@@ -8,7 +8,7 @@ use trireme_service::args::parse_duration;
 
 /// Upstream flags that are accepted for compatibility and ignored.
 #[derive(Debug, Clone, Args)]
-#[allow(dead_code, reason = "nobody looks at them")]
+#[allow(dead_code, reason = "the flags are accepted and ignored")]
 pub(crate) struct AcceptedArgs {
     /// Ignored: the store speaks etcd v3.
     #[arg(long, value_parser = ["etcd3"])]
@@ -95,7 +95,7 @@ mod tests {
 
     /// Flags as kubespray, kops and the CIS benchmark set them.
     #[test]
-    fn command_lines_of_others_work() {
+    fn accepts_common_upstream_flags() {
         assert!(is_taken(&[
             "--profiling=false",
             "--storage-backend=etcd3",
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_matter_is_refused() {
+    fn rejects_unsupported_values() {
         for flag in [
             "--storage-backend=etcd2",
             "--service-account-lookup=false",

@@ -98,11 +98,11 @@ pub(crate) struct AuditArgs {
 /// Whether responses wait until their audit events are recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Mode {
-    /// No: events wait, and are lost if there are too many.
+    /// Events are buffered, and dropped if the buffer is full.
     Batch,
-    /// Yes.
+    /// Responses wait until their events are recorded.
     Blocking,
-    /// Yes, and a request that can't be recorded when it comes is refused.
+    /// Like blocking, and a request is rejected if its arrival cannot be recorded.
     BlockingStrict,
 }
 
@@ -120,7 +120,7 @@ pub(crate) struct BackendOptions {
     /// The rate limit: batches per second, and the burst size.
     pub(crate) throttle: Option<(f64, u32)>,
     /// The maximum event size. A larger event loses its objects.
-    pub(crate) longest: Option<usize>,
+    pub(crate) max_event_bytes: Option<usize>,
 }
 
 /// The audit log's rotation limits.
@@ -148,44 +148,44 @@ impl AuditArgs {
     /// The log backend's settings.
     pub(crate) fn log(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_log_batch_throttle_qps, self.audit_log_batch_throttle_burst);
-        let manner = BackendOptions {
+        let options = BackendOptions {
             mode: self.audit_log_mode,
             buffer: self.audit_log_batch_buffer_size,
             batch: self.audit_log_batch_max_size,
             wait: self.audit_log_batch_max_wait,
             throttle: self.audit_log_batch_throttle_enable.then_some(throttle),
-            longest: self.audit_log_truncate_enabled.then_some(self.audit_log_truncate_max_event_size),
+            max_event_bytes: self.audit_log_truncate_enabled.then_some(self.audit_log_truncate_max_event_size),
         };
         let sizes = (self.audit_log_truncate_max_event_size, self.audit_log_truncate_max_batch_size);
-        check("log", &manner, sizes).map(|()| manner)
+        check("log", &options, sizes).map(|()| options)
     }
 
     /// The webhook backend's settings.
     pub(crate) fn webhook(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_webhook_batch_throttle_qps, self.audit_webhook_batch_throttle_burst);
-        let manner = BackendOptions {
+        let options = BackendOptions {
             mode: self.audit_webhook_mode,
             buffer: self.audit_webhook_batch_buffer_size,
             batch: self.audit_webhook_batch_max_size,
             wait: self.audit_webhook_batch_max_wait,
             throttle: self.audit_webhook_batch_throttle_enable.then_some(throttle),
-            longest: self.audit_webhook_truncate_enabled.then_some(self.audit_webhook_truncate_max_event_size),
+            max_event_bytes: self.audit_webhook_truncate_enabled.then_some(self.audit_webhook_truncate_max_event_size),
         };
         let sizes = (self.audit_webhook_truncate_max_event_size, self.audit_webhook_truncate_max_batch_size);
-        check("webhook", &manner, sizes).map(|()| manner)
+        check("webhook", &options, sizes).map(|()| options)
     }
 }
 
 /// Rejects invalid numeric settings.
-fn check(name: &str, manner: &BackendOptions, (event, batch): (usize, usize)) -> Result<(), String> {
+fn check(name: &str, options: &BackendOptions, (event, batch): (usize, usize)) -> Result<(), String> {
     let positive = |what: &str, value: f64| match value > 0.0 {
         true => Ok(()),
         false => Err(format!("invalid audit batch {name} {what} {value}, must be a positive number")),
     };
-    if manner.mode == Mode::Batch {
-        positive("buffer size", manner.buffer as f64)?;
-        positive("max batch size", manner.batch as f64)?;
-        if let Some((rate, burst)) = manner.throttle {
+    if options.mode == Mode::Batch {
+        positive("buffer size", options.buffer as f64)?;
+        positive("max batch size", options.batch as f64)?;
+        if let Some((rate, burst)) = options.throttle {
             positive("throttle QPS", rate)?;
             positive("throttle burst", f64::from(burst))?;
         }
@@ -194,8 +194,8 @@ fn check(name: &str, manner: &BackendOptions, (event, batch): (usize, usize)) ->
         return Err(format!("invalid audit truncate {name} max event size {event}, must be a positive number"));
     }
     if batch < event {
-        let why = format!("must be greater than max event size ({event})");
-        return Err(format!("invalid audit truncate {name} max batch size {batch}, {why}"));
+        let reason = format!("must be greater than max event size ({event})");
+        return Err(format!("invalid audit truncate {name} max batch size {batch}, {reason}"));
     }
     Ok(())
 }
@@ -208,13 +208,13 @@ mod tests {
 
     /// The messages are those of upstream's `AuditOptions.Validate`.
     #[test]
-    fn numbers_have_to_mean_something() {
-        let judged = |flag: &str| {
+    fn rejects_invalid_numbers() {
+        let result = |flag: &str| {
             let audit = Config::try_parse_from(["trireme-apiserver", flag]).unwrap().audit;
             audit.log().and_then(|_| audit.webhook()).map(|_| ())
         };
-        assert_eq!(judged("--audit-log-batch-buffer-size=0"), Ok(()), "nobody looks at it: answers wait");
-        for (flag, why) in [
+        assert_eq!(result("--audit-log-batch-buffer-size=0"), Ok(()), "ignored in blocking mode");
+        for (flag, reason) in [
             (
                 "--audit-webhook-batch-buffer-size=0",
                 "invalid audit batch webhook buffer size 0, must be a positive number",
@@ -228,7 +228,7 @@ mod tests {
                 "invalid audit truncate log max batch size 1, must be greater than max event size (102400)",
             ),
         ] {
-            assert_eq!(judged(flag), Err(why.to_owned()));
+            assert_eq!(result(flag), Err(reason.to_owned()));
         }
     }
 }

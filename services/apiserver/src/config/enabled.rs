@@ -11,12 +11,12 @@ use super::features::{self, parse_bool};
 /// The API version that configures priority and fairness.
 const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io/v1";
 /// A predicate for whether a version belongs to a set.
-type Holds = fn(&str) -> bool;
+type VersionPredicate = fn(&str) -> bool;
 
 /// The named sets of versions, with their predicates. Later sets take precedence.
-const SETS: [(&str, Holds); 4] = [
+const SETS: [(&str, VersionPredicate); 4] = [
     ("api/all", |_| true),
-    ("api/ga", |version| !is_early(version)),
+    ("api/ga", |version| !is_prerelease(version)),
     ("api/beta", |version| version.contains("beta")),
     ("api/alpha", |version| version.contains("alpha")),
 ];
@@ -79,10 +79,10 @@ impl EnabledArgs {
             };
             let is_on = match *value {
                 "" => true,
-                text => parse_bool(text).map_err(|why| format!("invalid value of {key}: {text}, err: {why}"))?,
+                text => parse_bool(text).map_err(|reason| format!("invalid value of {key}: {text}, err: {reason}"))?,
             };
             if !versions.contains_key(&(group, version)) {
-                if !is_on && is_early(version) {
+                if !is_on && is_prerelease(version) {
                     // No such version is served here anyway.
                     continue;
                 }
@@ -94,8 +94,8 @@ impl EnabledArgs {
             match resource {
                 None => _ = versions.insert((group, version), is_on),
                 Some(resource) if resource.chars().any(char::is_uppercase) => {
-                    let why = "group/version/resource and resource is always lowercase plural";
-                    return Err(format!("invalid key {key}: {why}, not {resource:?}"));
+                    let reason = "group/version/resource and resource is always lowercase plural";
+                    return Err(format!("invalid key {key}: {reason}, not {resource:?}"));
                 }
                 Some(resource) => _ = resources.insert((group, version, resource), is_on),
             }
@@ -123,7 +123,7 @@ fn without_core(key: &str) -> String {
     if version == "v1" || version.starts_with("v1/") { "/v1".to_owned() } else { key.to_owned() }
 }
 
-fn is_early(version: &str) -> bool {
+fn is_prerelease(version: &str) -> bool {
     version.contains("alpha") || version.contains("beta")
 }
 
@@ -149,7 +149,7 @@ mod tests {
 
     /// Based on upstream's `TestParseRuntimeConfig`.
     #[test]
-    fn what_is_named_more_closely_counts_more() {
+    fn more_specific_keys_take_precedence() {
         let (sets, jobs, pods) = (("apps", "v1", "daemonsets"), ("batch", "v1", "jobs"), ("", "v1", "pods"));
         let deployments = ("apps", "v1", "deployments");
         for (flag, is) in [
@@ -171,9 +171,9 @@ mod tests {
 
     /// The messages are upstream's.
     #[test]
-    fn what_there_is_not_is_refused() {
+    fn rejects_unknown_apis() {
         let fair = "conflicts with --enable-priority-and-fairness=true";
-        for (flag, why) in [
+        for (flag, reason) in [
             ("nope/v1=true", "unknown api groups nope/v1".to_owned()),
             ("apps/v9=true", "group version apps/v9 that has not been registered".to_owned()),
             ("apps/v1/a/b=true", "runtime-config invalid key apps/v1/a/b".to_owned()),
@@ -184,7 +184,7 @@ mod tests {
                 format!("--runtime-config={FLOW_CONTROL}=false {fair}"),
             ),
         ] {
-            assert_eq!(args(&[&format!("--runtime-config={flag}")]).check(true), Err(why));
+            assert_eq!(args(&[&format!("--runtime-config={flag}")]).check(true), Err(reason));
         }
         let all = args(&["--runtime-config=api/all=false"]);
         assert_eq!(all.check(false), Err("invalid runtime-config with only api/all=false".to_owned()));

@@ -7,7 +7,7 @@ const GATES: &str = include_str!("features.txt");
 
 /// Rejects unknown gates and unsupported values.
 pub(super) fn check(gates: &[String]) -> Result<(), String> {
-    gates.iter().filter(|gate| !gate.trim().is_empty()).try_for_each(|gate| judge(gate))
+    gates.iter().filter(|gate| !gate.trim().is_empty()).try_for_each(|gate| check_gate(gate))
 }
 
 /// Like Go's `strconv.ParseBool`, with the same error message.
@@ -19,7 +19,7 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-fn judge(gate: &str) -> Result<(), String> {
+fn check_gate(gate: &str) -> Result<(), String> {
     let (component, gate) = gate.split_once(':').unwrap_or(("kube", gate));
     if component.trim() != "kube" {
         return Err(format!("component not registered: {}", component.trim()));
@@ -28,14 +28,14 @@ fn judge(gate: &str) -> Result<(), String> {
         return Err(format!("missing bool value for {}", gate.trim()));
     };
     let (name, value) = (name.trim(), value.trim());
-    let wanted = parse_bool(value).map_err(|why| format!("invalid value of {name}={value}, err: {why}"))?;
+    let wanted = parse_bool(value).map_err(|reason| format!("invalid value of {name}={value}, err: {reason}"))?;
     let state = state(name).ok_or_else(|| format!("unrecognized feature gate: {name}"))?;
-    let refused = format!("cannot set feature gate {name} to {wanted}");
+    let rejected = format!("cannot set feature gate {name} to {wanted}");
     match (state, wanted) {
         ("any", _) | ("on" | "on locked", true) | ("off" | "off locked", false) => Ok(()),
-        ("on locked" | "off locked", _) => Err(format!("{refused}, feature is locked to {}", !wanted)),
-        ("on" | "off", _) => Err(format!("{refused}: it is always {state} here")),
-        _ => Err(format!("{refused}: every gate keeps its own default here")),
+        ("on locked" | "off locked", _) => Err(format!("{rejected}, feature is locked to {}", !wanted)),
+        ("on" | "off", _) => Err(format!("{rejected}: it is always {state} here")),
+        _ => Err(format!("{rejected}: every gate keeps its own default here")),
     }
 }
 
@@ -47,12 +47,12 @@ fn state(name: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn judged(gates: &str) -> Result<(), String> {
+    fn checked(gates: &str) -> Result<(), String> {
         check(&gates.split(',').map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
-    fn gates_may_say_what_is_so() {
+    fn accepts_gates_set_to_their_actual_state() {
         for gates in [
             "",
             "NodeSwap=true,WatchList=true",
@@ -61,14 +61,14 @@ mod tests {
             "RotateKubeletServerCertificate=false,GracefulNodeShutdown=false,EventedPLEG=true",
             "AllAlpha=false",
         ] {
-            assert_eq!(judged(gates), Ok(()), "{gates}");
+            assert_eq!(checked(gates), Ok(()), "{gates}");
         }
     }
 
     /// The first five messages are kube-apiserver's.
     #[test]
-    fn others_are_refused() {
-        for (gates, why) in [
+    fn rejects_other_gates() {
+        for (gates, reason) in [
             ("Nope=true", "unrecognized feature gate: Nope"),
             ("NodeSwap=false", "cannot set feature gate NodeSwap to false, feature is locked to true"),
             ("WatchList", "missing bool value for WatchList"),
@@ -85,7 +85,7 @@ mod tests {
             ("AllBeta=false", "cannot set feature gate AllBeta to false: every gate keeps its own default here"),
             ("#=true", "unrecognized feature gate: #"),
         ] {
-            assert_eq!(judged(gates), Err(why.to_owned()));
+            assert_eq!(checked(gates), Err(reason.to_owned()));
         }
     }
 

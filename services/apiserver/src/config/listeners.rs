@@ -79,7 +79,7 @@ impl NamedPair {
             None => (text, Vec::new()),
         };
         if let Some(address) = names.iter().find(|name| name.parse::<IpAddr>().is_ok()) {
-            return Err(format!("{address}: a certificate can be chosen by a name only"));
+            return Err(format!("{address}: SNI selects certificates by host name, not by IP address"));
         }
         let files: Vec<&str> = files.split(',').map(str::trim).collect();
         match files.as_slice() {
@@ -91,7 +91,7 @@ impl NamedPair {
 
 fn origin(text: &str) -> Result<Regex, String> {
     let has = |marks: [&str; 2]| marks.into_iter().any(|mark| text.contains(mark));
-    let expression = Regex::new(text).map_err(|why| why.to_string())?;
+    let expression = Regex::new(text).map_err(|reason| reason.to_string())?;
     // Otherwise a longer host name owned by someone else would match.
     match has(["^", "//"]) && has(["$", ":"]) {
         true => Ok(expression),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_named_as_upstream_names_them() {
+    fn parses_sni_certificates_like_upstream() {
         let pair = |names: &[&str]| NamedPair {
             cert: "a.crt".into(),
             key: "a.key".into(),
@@ -139,11 +139,11 @@ mod tests {
 
     /// The values that upstream rejects, and two that are unsupported here.
     #[test]
-    fn values_have_to_mean_something() {
-        for (flag, why) in [
+    fn rejects_invalid_values() {
+        for (flag, reason) in [
             ("--tls-sni-cert-key=a", "expected comma separated certificate and key file paths"),
             ("--tls-sni-cert-key=a,b:", "empty names list is not allowed"),
-            ("--tls-sni-cert-key=a,b:::1", "by a name only"),
+            ("--tls-sni-cert-key=a,b:::1", "not by IP address"),
             ("--tls-min-version=VersionTLS10", "VersionTLS12"),
             ("--goaway-chance=0.5", "can not be less than 0 or greater than 0.02"),
             ("--goaway-chance=NaN", "can not be less than 0 or greater than 0.02"),
@@ -151,8 +151,8 @@ mod tests {
             ("--cors-allowed-origins=^($", "unclosed group"),
             ("--strict-transport-security-directives=x", "allowed values: max-age=expireTime"),
         ] {
-            let refused = listeners(flag).unwrap_err();
-            assert!(refused.contains(why), "{flag}: {refused}");
+            let rejected = listeners(flag).unwrap_err();
+            assert!(rejected.contains(reason), "{flag}: {rejected}");
         }
         assert_eq!(
             listeners(r"--cors-allowed-origins=//example\.com(:|$),^https://b$").unwrap().cors_allowed_origins.len(),

@@ -15,7 +15,7 @@ use trireme_machinery::meta;
 use trireme_proto::resources::v1::Fence;
 use uuid::Uuid;
 
-use super::record::{Ending, Level, Terms};
+use super::record::{AuditGuard, AuditSettings, Level};
 use super::trace::Trace;
 use super::warnings::Warnings;
 use super::{RequestInfo, UserInfo};
@@ -40,7 +40,7 @@ pub struct Context {
     /// Where the request came from.
     pub(crate) source: Option<IpAddr>,
     /// How the request is audited.
-    pub(crate) audit: Terms,
+    pub(crate) audit: AuditSettings,
     /// Its place in a trace.
     pub(crate) trace: Trace,
     /// The shard lease that fences the write.
@@ -57,11 +57,11 @@ pub struct Context {
     object: Mutex<ObjectNames>,
     sent: Mutex<Option<Value>>,
     empties: Mutex<Empties>,
-    wording: Mutex<Option<String>>,
+    raw_data: Mutex<Option<String>>,
     warnings: Mutex<Warnings>,
     annotations: Mutex<Vec<(String, String)>>,
     /// Audits the request if it ends without a response.
-    ending: Mutex<Option<Ending>>,
+    ending: Mutex<Option<AuditGuard>>,
 }
 
 /// The FlowSchema that a request belongs to and its priority level, by their UIDs; empty where there is no such object.
@@ -107,7 +107,7 @@ impl Context {
             audit_id: Uuid::new_v4().to_string(),
             user_agent: String::new(),
             source: None,
-            audit: Terms::default(),
+            audit: AuditSettings::default(),
             trace: Trace::default(),
             fence: None,
             now: jiff::Timestamp::now(),
@@ -118,7 +118,7 @@ impl Context {
             object: Mutex::default(),
             sent: Mutex::default(),
             empties: Mutex::default(),
-            wording: Mutex::default(),
+            raw_data: Mutex::default(),
             warnings: Mutex::default(),
             annotations: Mutex::default(),
             ending: Mutex::default(),
@@ -152,7 +152,7 @@ impl Context {
     }
 
     /// Records the identity of the object in the request's body, and the whole object if the audit level includes it.
-    pub(crate) fn brings(&self, object: &Value) {
+    pub(crate) fn record_object(&self, object: &Value) {
         if self.audit.level == Level::None {
             return;
         }
@@ -168,7 +168,7 @@ impl Context {
     }
 
     /// The identifying metadata of the object in the body; empty if there is none.
-    pub(crate) fn brought(&self) -> ObjectNames {
+    pub(crate) fn object_names(&self) -> ObjectNames {
         self.object.lock().clone()
     }
 
@@ -188,13 +188,13 @@ impl Context {
     }
 
     /// Records the serialized form of the data in the request's body.
-    pub(crate) fn worded(&self, data: String) {
-        *self.wording.lock() = Some(data);
+    pub(crate) fn record_raw_data(&self, data: String) {
+        *self.raw_data.lock() = Some(data);
     }
 
     /// The serialized form of the data in the request's body, if its kind preserves it.
-    pub(crate) fn wording(&self) -> Option<String> {
-        self.wording.lock().clone()
+    pub(crate) fn raw_data(&self) -> Option<String> {
+        self.raw_data.lock().clone()
     }
 
     /// Adds a warning to the response, ignoring duplicates.
@@ -221,12 +221,12 @@ impl Context {
     }
 
     /// Sets the guard that audits the request if it ends without a response.
-    pub(crate) fn ends_with(&self, ending: Option<Ending>) {
+    pub(crate) fn ends_with(&self, ending: Option<AuditGuard>) {
         *self.ending.lock() = ending;
     }
 
     /// Disarms that guard, because the response is audited separately.
-    pub(crate) fn forget_ending(&self) {
+    pub(crate) fn disarm_audit_guard(&self) {
         let ending = self.ending.lock().take();
         if let Some(ending) = ending {
             ending.forget();

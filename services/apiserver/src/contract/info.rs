@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_told_from_paths() {
+    fn parses_resources_from_paths() {
         for path in ["/", "/api", "/api/v1", "/apis", "/apis/apps", "/apis/apps/v1", "/version", "/healthz/ping/x"] {
             assert!(!parse("GET", path).is_resource, "{path}");
         }
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn verbs_follow_the_name() {
+    fn verb_depends_on_the_name() {
         assert_eq!(parse("GET", "/api/v1/pods").verb, "list");
         assert_eq!(RequestInfo::parse("GET", "/api/v1/pods", true, None).verb, "watch");
         assert_eq!(parse("DELETE", "/api/v1/namespaces/a/pods").verb, "deletecollection");

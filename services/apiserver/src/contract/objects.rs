@@ -84,7 +84,7 @@ pub(crate) trait Objects: Send + Sync {
 
 /// A write that belongs in the same transaction as another.
 #[derive(Debug, Clone)]
-pub(crate) enum Companion {
+pub(crate) enum LinkedWrite {
     /// Creates an object that must not exist yet.
     Create {
         /// Its kind.
@@ -106,11 +106,11 @@ pub(crate) enum Companion {
 }
 
 /// Provides the writes that accompany those of a kind, such as the IPAddresses of a Service. Called after mutation and
-/// before validation, and called again with the original object if a companion turns out to exist already.
+/// before validation, and called again with the original object if a linked object turns out to exist already.
 #[async_trait]
-pub(crate) trait Companions: Send + Sync {
+pub(crate) trait LinkedWrites: Send + Sync {
     /// Called before `object` is created.
-    async fn create(&self, context: &Context, object: &mut Value, dry_run: bool) -> Result<Vec<Companion>, Status>;
+    async fn create(&self, context: &Context, object: &mut Value, dry_run: bool) -> Result<Vec<LinkedWrite>, Status>;
     /// Called before `old` is updated to `new`.
     async fn update(
         &self,
@@ -118,9 +118,9 @@ pub(crate) trait Companions: Send + Sync {
         new: &mut Value,
         old: &Value,
         dry_run: bool,
-    ) -> Result<Vec<Companion>, Status>;
+    ) -> Result<Vec<LinkedWrite>, Status>;
     /// Called when `old` is removed from the store.
-    fn delete(&self, old: &Value) -> Vec<Companion>;
+    fn delete(&self, old: &Value) -> Vec<LinkedWrite>;
 }
 
 /// Documents at non-resource paths: discovery, OpenAPI, the version.
@@ -129,7 +129,7 @@ pub(crate) trait Documents: Send + Sync {
     fn handle(&self, request: &Request) -> Option<Page>;
 
     /// Returns any preparation that the document needs first and that is too slow to run on the caller's thread.
-    fn unmade(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
+    fn preparation(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
         let _ = request;
         None
     }

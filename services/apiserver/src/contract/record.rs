@@ -31,7 +31,7 @@ pub(crate) enum Stage {
 
 /// The audit settings for one request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct AuditSettings {
     /// The audit level.
     pub(crate) level: Level,
     /// Whether objects are recorded without their `managedFields`.
@@ -75,7 +75,7 @@ impl Stage {
 
 // === impl Terms ===
 
-impl Terms {
+impl AuditSettings {
     /// Whether there is an event at this stage.
     pub(crate) fn records(&self, stage: Stage) -> bool {
         self.level > Level::None && !self.omitted[stage as usize]
@@ -88,11 +88,11 @@ impl Terms {
 }
 
 /// A drop guard that audits the end of a long-running response, or of a request that got no response.
-pub(crate) struct Ending(Option<Box<dyn FnOnce() + Send + Sync>>);
+pub(crate) struct AuditGuard(Option<Box<dyn FnOnce() + Send + Sync>>);
 
 // === impl Ending ===
 
-impl Ending {
+impl AuditGuard {
     /// Creates a guard that calls `record` on drop.
     pub(crate) fn new(record: impl FnOnce() + Send + Sync + 'static) -> Self {
         Self(Some(Box::new(record)))
@@ -104,7 +104,7 @@ impl Ending {
     }
 }
 
-impl Drop for Ending {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
         if let Some(record) = self.0.take() {
             record();
@@ -112,7 +112,7 @@ impl Drop for Ending {
     }
 }
 
-impl fmt::Debug for Ending {
+impl fmt::Debug for AuditGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Ending")
     }

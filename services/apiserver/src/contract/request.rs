@@ -77,14 +77,14 @@ impl Request {
 /// The response for a non-resource path.
 pub(crate) enum Page {
     /// A document.
-    Raw(RawAnswer),
+    Raw(RawResponse),
     /// The error if the client accepts no available format.
     Status(Box<Status>),
 }
 
 /// A response that is not an API object.
 #[derive(Debug)]
-pub(crate) struct RawAnswer {
+pub(crate) struct RawResponse {
     /// The HTTP status code.
     pub(crate) code: u16,
     /// Its media type.

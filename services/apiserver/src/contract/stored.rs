@@ -81,7 +81,7 @@ impl Stored {
     }
 
     /// Returns part of the metadata without parsing the whole object.
-    pub(crate) fn glance(&self) -> Summary {
+    pub(crate) fn summary(&self) -> Summary {
         #[derive(Default, Deserialize)]
         struct Object {
             metadata: Summary,
@@ -106,10 +106,10 @@ impl Stored {
         if self.managers.is_empty() {
             return self.encode();
         }
-        let (before, behind) = (&self.body[..self.managers.start], &self.body[self.managers.end..]);
-        let mut out = Vec::with_capacity(before.len() + behind.len() + 64);
+        let (before, after) = (&self.body[..self.managers.start], &self.body[self.managers.end..]);
+        let mut out = Vec::with_capacity(before.len() + after.len() + 64);
         prefixed(&self.type_meta, before, &mut out);
-        out.extend_from_slice(behind);
+        out.extend_from_slice(after);
         out.into()
     }
 

@@ -33,8 +33,8 @@ impl Warnings {
 
     /// Returns the warnings as they are sent.
     pub(super) fn texts(&self) -> Vec<String> {
-        let most = if self.whole > TOTAL { TRUNCATED } else { TOTAL };
-        self.texts.iter().map(|text| text.chars().take(most).collect()).collect()
+        let max = if self.whole > TOTAL { TRUNCATED } else { TOTAL };
+        self.texts.iter().map(|text| text.chars().take(max).collect()).collect()
     }
 }
 

@@ -14,7 +14,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::ensure::{ensure_all, remove};
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::aggregation::priorities;
 use crate::cache::Cache;
 use crate::contract::{Context, Objects, Stored};
@@ -38,9 +38,9 @@ pub(crate) struct ApiServices {
 
 impl ApiServices {
     /// Creates the controller.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
-        let kind = around.kind("apiregistration.k8s.io", "apiservices")?;
-        Ok(Self { objects: around.objects.clone(), cache: around.cache.clone(), kind, done: ArcSwapOption::empty() })
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
+        let kind = deps.kind("apiregistration.k8s.io", "apiservices")?;
+        Ok(Self { objects: deps.objects.clone(), cache: deps.cache.clone(), kind, done: ArcSwapOption::empty() })
     }
 
     /// Deletes the APIServices whose API no longer exists.
@@ -65,7 +65,7 @@ impl BootstrapController for ApiServices {
         "poststarthook/kube-apiserver-autoregistration"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(1)
     }
 
@@ -80,9 +80,9 @@ impl BootstrapController for ApiServices {
         }
         let starting = done.is_none();
         let wanted = wanted(&kinds);
-        let kept = wanted.iter().filter(|wanted| starting || meta::label(wanted, MANAGED) == Some(ALWAYS));
-        let kept = kept.map(|wanted| (self.kind.clone(), wanted.clone())).collect();
-        ensure_all(&self.objects, self.check(), kept, amend).await?;
+        let retained = wanted.iter().filter(|wanted| starting || meta::label(wanted, MANAGED) == Some(ALWAYS));
+        let retained = retained.map(|wanted| (self.kind.clone(), wanted.clone())).collect();
+        ensure_all(&self.objects, self.check(), retained, reconcile).await?;
         self.clear(&present, &wanted, starting).await?;
         self.done.store(Some(Arc::new((kinds, edition))));
         Ok(())
@@ -118,7 +118,7 @@ fn wanted(kinds: &Registry) -> Vec<Value> {
 }
 
 /// Updates an APIService to the desired state, if it is managed automatically.
-fn amend(wanted: &Value, api_service: &mut Value) {
+fn reconcile(wanted: &Value, api_service: &mut Value) {
     if matches!(meta::label(api_service, MANAGED), Some(ALWAYS | AT_START)) {
         api_service["spec"] = wanted["spec"].clone();
     }
@@ -129,16 +129,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_ours_is_amended() {
+    fn reconciles_only_automanaged_api_services() {
         let wanted = wanted(Registry::builtin());
         assert_eq!(wanted.len(), priorities::OWN.len() - 1);
         let apps = wanted.iter().find(|wanted| meta::name(wanted) == "v1.apps").unwrap();
         assert_eq!(apps["metadata"]["labels"][MANAGED], "onstart");
         let mut theirs = json!({"metadata": {"name": "v1.apps"}, "spec": {"versionPriority": 1}});
-        amend(apps, &mut theirs);
+        reconcile(apps, &mut theirs);
         assert_eq!(theirs["spec"], json!({"versionPriority": 1}));
         theirs["metadata"]["labels"] = json!({MANAGED: "true"});
-        amend(apps, &mut theirs);
+        reconcile(apps, &mut theirs);
         assert_eq!(theirs["spec"], apps["spec"]);
     }
 }

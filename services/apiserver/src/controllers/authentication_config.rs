@@ -9,7 +9,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
 use super::ensure::ensure;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::config::Config;
 use crate::contract::Objects;
 use crate::error::Error;
@@ -23,11 +23,11 @@ pub(crate) struct AuthenticationConfig {
 
 impl AuthenticationConfig {
     /// Publishes the CAs and headers of the flags.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         // Report unreadable files at startup.
-        data(&around.config)?;
-        let (objects, config) = (around.objects.clone(), around.config.clone());
-        Ok(Self { objects, kind: around.kind("", "configmaps")?, config })
+        data(&deps.config)?;
+        let (objects, config) = (deps.objects.clone(), deps.config.clone());
+        Ok(Self { objects, kind: deps.kind("", "configmaps")?, config })
     }
 }
 
@@ -63,7 +63,7 @@ impl BootstrapController for AuthenticationConfig {
         "poststarthook/start-cluster-authentication-info-controller"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(60)
     }
 
@@ -76,11 +76,11 @@ impl BootstrapController for AuthenticationConfig {
             "metadata": {"namespace": "kube-system", "name": "extension-apiserver-authentication"},
             "data": data,
         });
-        let amend = |value: &mut Value| {
+        let reconcile = |value: &mut Value| {
             for (key, text) in &data {
                 value["data"][key] = text.clone();
             }
         };
-        ensure(self.objects.as_ref(), self.check(), &self.kind, &object, amend).await
+        ensure(self.objects.as_ref(), self.check(), &self.kind, &object, reconcile).await
     }
 }

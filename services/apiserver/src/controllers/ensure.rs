@@ -12,15 +12,15 @@ use trireme_machinery::status::Status;
 use crate::contract::{Context, Objects, Stored};
 
 /// The number of concurrent writes: enough for the store to commit them together.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
-/// Creates `object` if it is missing, or else lets `amend` change the existing one. An unchanged object is not written.
+/// Creates `object` if it is missing, or else lets `reconcile` change the existing one. An unchanged object is not written.
 pub(crate) async fn ensure<F>(
     objects: &dyn Objects,
     controller: &str,
     kind: &Arc<Kind>,
     object: &Value,
-    amend: F,
+    reconcile: F,
 ) -> Result<(), Status>
 where
     F: Fn(&mut Value) + Send + Sync,
@@ -29,7 +29,7 @@ where
     if let Some(stored) = objects.reader().get(kind, namespace, name) {
         let before = stored.value();
         let mut after = before.clone();
-        amend(&mut after);
+        reconcile(&mut after);
         if after == before {
             return Ok(());
         }
@@ -43,7 +43,7 @@ where
     }
     let context = Context::internal(controller);
     let mut change = |value: &mut Value| {
-        amend(value);
+        reconcile(value);
         Ok(())
     };
     // If it was deleted in the meantime, the next run recreates it.
@@ -83,10 +83,10 @@ pub(crate) async fn ensure_all(
     objects: &Arc<dyn Objects>,
     controller: &'static str,
     wanted: Vec<(Arc<Kind>, Value)>,
-    amend: fn(&Value, &mut Value),
+    reconcile: fn(&Value, &mut Value),
 ) -> Result<(), Status> {
-    let work = wanted.into_iter().map(|(kind, object)| one(objects.clone(), controller, kind, object, amend));
-    let results: Vec<Result<(), Status>> = stream::iter(work).buffer_unordered(AT_ONCE).collect().await;
+    let work = wanted.into_iter().map(|(kind, object)| one(objects.clone(), controller, kind, object, reconcile));
+    let results: Vec<Result<(), Status>> = stream::iter(work).buffer_unordered(CONCURRENCY).collect().await;
     results.into_iter().collect()
 }
 
@@ -95,9 +95,9 @@ async fn one(
     controller: &'static str,
     kind: Arc<Kind>,
     object: Value,
-    amend: fn(&Value, &mut Value),
+    reconcile: fn(&Value, &mut Value),
 ) -> Result<(), Status> {
-    ensure(objects.as_ref(), controller, &kind, &object, |value| amend(&object, value)).await
+    ensure(objects.as_ref(), controller, &kind, &object, |value| reconcile(&object, value)).await
 }
 
 /// Copies the missing or differing entries of a map (labels, annotations) from `wanted` to `value`.

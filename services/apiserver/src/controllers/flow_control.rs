@@ -12,7 +12,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::ensure::ensure_all;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::contract::Objects;
 use crate::error::Error;
 use crate::flowcontrol::bootstrap::{self, AUTOUPDATE, GROUP, is_mandatory};
@@ -26,11 +26,11 @@ pub(crate) struct FlowControl {
 
 impl FlowControl {
     /// Creates the controller.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         Ok(Self {
-            objects: around.objects.clone(),
-            levels: around.kind(GROUP, "prioritylevelconfigurations")?,
-            schemas: around.kind(GROUP, "flowschemas")?,
+            objects: deps.objects.clone(),
+            levels: deps.kind(GROUP, "prioritylevelconfigurations")?,
+            schemas: deps.kind(GROUP, "flowschemas")?,
         })
     }
 }
@@ -41,20 +41,20 @@ impl BootstrapController for FlowControl {
         "poststarthook/priority-and-fairness-config-producer"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(60)
     }
 
     async fn run(&self) -> Result<(), Status> {
         let levels = bootstrap::levels().into_iter().map(|object| (self.levels.clone(), object));
-        ensure_all(&self.objects, self.check(), levels.collect(), amend).await?;
+        ensure_all(&self.objects, self.check(), levels.collect(), reconcile).await?;
         let schemas = bootstrap::schemas().into_iter().map(|object| (self.schemas.clone(), object));
-        ensure_all(&self.objects, self.check(), schemas.collect(), amend).await
+        ensure_all(&self.objects, self.check(), schemas.collect(), reconcile).await
     }
 }
 
 /// Restores the desired spec. Fields that were defaulted or added since are kept.
-fn amend(wanted: &Value, value: &mut Value) {
+fn reconcile(wanted: &Value, value: &mut Value) {
     if !is_mandatory(wanted) && meta::annotation(value, AUTOUPDATE) != Some("true") {
         return;
     }

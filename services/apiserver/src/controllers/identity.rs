@@ -15,19 +15,19 @@ use trireme_machinery::{meta, time};
 use uuid::Uuid;
 
 use super::ensure::remove;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::config::EndpointReconciler;
 use crate::contract::{Context, Objects, Reader, Stored};
 use crate::error::Error;
 
 const NAMESPACE: &str = "kube-system";
 const LABEL: &str = "apiserver.kubernetes.io/identity";
-const WHO: &str = "kube-apiserver";
+const COMPONENT: &str = "kube-apiserver";
 /// The annotation with a replica's address. Each replica writes it to its own Lease for the others.
 const ADDRESS: &str = "apiserver.trireme.io/advertise-address";
-const SECONDS: i64 = 3600;
+const LEASE_SECONDS: i64 = 3600;
 /// How long after its last renewal a replica is dropped from the endpoints.
-const ALIVE: Duration = Duration::from_secs(35);
+const ENDPOINT_TTL: Duration = Duration::from_secs(35);
 
 /// The controller that renews this replica's identity Lease.
 pub(crate) struct Identity {
@@ -38,7 +38,7 @@ pub(crate) struct Identity {
     hostname: String,
     /// Its advertised address; `None` if it stays out of the endpoints.
     address: Option<String>,
-    leaves: CancellationToken,
+    shutdown_requested: CancellationToken,
 }
 
 /// The controller that deletes the Leases of replicas that are gone.
@@ -58,24 +58,24 @@ pub(crate) fn name(advertise: IpAddr, port: u16) -> Result<String, Error> {
 
 impl Identity {
     /// The identity of this process.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         let hostname = trireme_service::hostname()?;
-        let name = name(around.advertise, around.port)?;
+        let name = name(deps.advertise, deps.port)?;
         Ok(Self {
-            objects: around.objects.clone(),
-            kind: around.kind("coordination.k8s.io", "leases")?,
+            objects: deps.objects.clone(),
+            kind: deps.kind("coordination.k8s.io", "leases")?,
             holder: format!("{name}_{}", Uuid::new_v4()),
             name,
             hostname,
-            address: (around.config.endpoint_reconciler_type == EndpointReconciler::Lease)
-                .then(|| format!("{}:{}", around.advertise, around.port)),
-            leaves: around.leaves.clone(),
+            address: (deps.config.endpoint_reconciler_type == EndpointReconciler::Lease)
+                .then(|| format!("{}:{}", deps.advertise, deps.port)),
+            shutdown_requested: deps.shutdown_requested.clone(),
         })
     }
 
     /// Returns the controller that cleans up the other replicas' Leases.
     #[must_use]
-    pub(crate) fn burial(&self) -> LeaseCollector {
+    pub(crate) fn lease_collector(&self) -> LeaseCollector {
         LeaseCollector { objects: self.objects.clone(), kind: self.kind.clone(), name: self.name.clone() }
     }
 
@@ -83,16 +83,16 @@ impl Identity {
         let context = Context::internal(self.check());
         let now = time::format_micro(context.now);
         // A server that is shutting down should get no new clients.
-        let address = self.address.as_ref().filter(|_| !self.leaves.is_cancelled());
+        let address = self.address.as_ref().filter(|_| !self.shutdown_requested.is_cancelled());
         let mut object = json!({
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",
             "metadata": {
                 "namespace": NAMESPACE,
                 "name": self.name,
-                "labels": {LABEL: WHO, "kubernetes.io/hostname": self.hostname},
+                "labels": {LABEL: COMPONENT, "kubernetes.io/hostname": self.hostname},
             },
-            "spec": {"holderIdentity": self.holder, "leaseDurationSeconds": SECONDS, "renewTime": now},
+            "spec": {"holderIdentity": self.holder, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": now},
         });
         if let Some(address) = address {
             meta::set_annotation(&mut object, ADDRESS, address);
@@ -107,9 +107,9 @@ impl Identity {
                 Some(address) => meta::set_annotation(value, ADDRESS, address),
                 None => drop(meta::remove_annotation(value, ADDRESS)),
             }
-            meta::set_label(value, LABEL, WHO);
+            meta::set_label(value, LABEL, COMPONENT);
             value["spec"]["holderIdentity"] = json!(self.holder);
-            value["spec"]["leaseDurationSeconds"] = json!(SECONDS);
+            value["spec"]["leaseDurationSeconds"] = json!(LEASE_SECONDS);
             value["spec"]["renewTime"] = json!(now);
             Ok(())
         };
@@ -118,11 +118,11 @@ impl Identity {
 }
 
 impl LeaseCollector {
-    async fn bury(&self) -> Result<(), Status> {
+    async fn collect_expired(&self) -> Result<(), Status> {
         let now = Timestamp::now();
         for lease in identities(self.objects.reader(), &self.kind) {
             let value = lease.value();
-            let duration = value["spec"]["leaseDurationSeconds"].as_i64().unwrap_or(SECONDS);
+            let duration = value["spec"]["leaseDurationSeconds"].as_i64().unwrap_or(LEASE_SECONDS);
             if *lease.name == *self.name || !is_older(&value, now, duration) {
                 continue;
             }
@@ -137,7 +137,7 @@ impl LeaseCollector {
 
 fn identities(reader: &dyn Reader, kind: &Kind) -> Vec<Arc<Stored>> {
     let mut leases = reader.list(kind, Some(NAMESPACE));
-    leases.retain(|lease| lease.label(LABEL) == Some(WHO));
+    leases.retain(|lease| lease.label(LABEL) == Some(COMPONENT));
     leases
 }
 
@@ -147,8 +147,8 @@ fn is_older(lease: &Value, now: Timestamp, seconds: i64) -> bool {
 }
 
 /// The addresses and ports of the live replicas.
-pub(super) fn living(reader: &dyn Reader, kind: &Kind, now: Timestamp) -> Vec<(IpAddr, u16)> {
-    let alive = i64::try_from(ALIVE.as_secs()).unwrap_or(i64::MAX);
+pub(super) fn live_replicas(reader: &dyn Reader, kind: &Kind, now: Timestamp) -> Vec<(IpAddr, u16)> {
+    let alive = i64::try_from(ENDPOINT_TTL.as_secs()).unwrap_or(i64::MAX);
     let leases = identities(reader, kind);
     let addresses = leases.iter().filter_map(|lease| {
         let value = lease.value();
@@ -167,7 +167,7 @@ impl BootstrapController for Identity {
         "poststarthook/start-kube-apiserver-identity-lease-controller"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(10)
     }
 
@@ -182,11 +182,11 @@ impl BootstrapController for LeaseCollector {
         "poststarthook/start-kube-apiserver-identity-lease-garbage-collector"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(10)
     }
 
     async fn run(&self) -> Result<(), Status> {
-        self.bury().await
+        self.collect_expired().await
     }
 }

@@ -15,7 +15,7 @@ use trireme_machinery::status::Status;
 
 use super::ensure::ensure;
 use super::identity;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::allocator::Allocator;
 use crate::config::EndpointReconciler;
 use crate::contract::Objects;
@@ -37,24 +37,24 @@ pub(crate) struct KubernetesService {
     /// Whether this server is one of the endpoints.
     reconciles: bool,
     /// Cancelled when this server is to leave the endpoints.
-    leaves: CancellationToken,
+    shutdown_requested: CancellationToken,
 }
 
 impl KubernetesService {
     /// Creates the controller, which keeps the Service pointing to the live replicas.
-    pub(crate) fn new(around: &Surroundings, allocator: &Allocator) -> Result<Self, Error> {
+    pub(crate) fn new(deps: &ControllerContext, allocator: &Allocator) -> Result<Self, Error> {
         let range =
             allocator.ranges().first().ok_or_else(|| Error::Flag("--service-cluster-ip-range is empty".into()))?;
         Ok(Self {
-            objects: around.objects.clone(),
-            services: around.kind("", "services")?,
-            endpoints: around.kind("", "endpoints")?,
-            slices: around.kind("discovery.k8s.io", "endpointslices")?,
-            leases: around.kind("coordination.k8s.io", "leases")?,
+            objects: deps.objects.clone(),
+            services: deps.kind("", "services")?,
+            endpoints: deps.kind("", "endpoints")?,
+            slices: deps.kind("discovery.k8s.io", "endpointslices")?,
+            leases: deps.kind("coordination.k8s.io", "leases")?,
             cluster_ip: range.nth(1),
-            own: (around.advertise, around.port),
-            reconciles: around.config.endpoint_reconciler_type == EndpointReconciler::Lease,
-            leaves: around.leaves.clone(),
+            own: (deps.advertise, deps.port),
+            reconciles: deps.config.endpoint_reconciler_type == EndpointReconciler::Lease,
+            shutdown_requested: deps.shutdown_requested.clone(),
         })
     }
 
@@ -78,7 +78,7 @@ impl KubernetesService {
             },
         });
         let port = &object["spec"]["ports"];
-        let amend = |value: &mut Value| {
+        let reconcile = |value: &mut Value| {
             let same = value["spec"]["ports"].as_array().is_some_and(|ports| {
                 ports.len() == 1
                     && ["name", "port", "protocol", "targetPort"].iter().all(|key| ports[0][key] == port[0][key])
@@ -87,7 +87,7 @@ impl KubernetesService {
                 value["spec"]["ports"] = port.clone();
             }
         };
-        ensure(self.objects.as_ref(), self.check(), &self.services, &object, amend).await
+        ensure(self.objects.as_ref(), self.check(), &self.services, &object, reconcile).await
     }
 
     async fn endpoints(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
@@ -104,11 +104,11 @@ impl KubernetesService {
             },
             "subsets": subsets,
         });
-        let amend = |value: &mut Value| {
+        let reconcile = |value: &mut Value| {
             meta::set_label(value, "endpointslice.kubernetes.io/skip-mirror", "true");
             value["subsets"] = subsets.clone();
         };
-        ensure(self.objects.as_ref(), self.check(), &self.endpoints, &object, amend).await
+        ensure(self.objects.as_ref(), self.check(), &self.endpoints, &object, reconcile).await
     }
 
     async fn slice(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
@@ -127,12 +127,12 @@ impl KubernetesService {
             "endpoints": endpoints,
             "ports": ports,
         });
-        let amend = |value: &mut Value| {
+        let reconcile = |value: &mut Value| {
             meta::set_label(value, "kubernetes.io/service-name", NAME);
             value["endpoints"] = json!(endpoints);
             value["ports"] = ports.clone();
         };
-        ensure(self.objects.as_ref(), self.check(), &self.slices, &object, amend).await
+        ensure(self.objects.as_ref(), self.check(), &self.slices, &object, reconcile).await
     }
 }
 
@@ -142,13 +142,13 @@ impl BootstrapController for KubernetesService {
         "poststarthook/bootstrap-controller"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(10)
     }
 
     /// A client that reached this server does not need the Service, and upstream writes its endpoints only once it is
     /// ready.
-    fn holds_readiness(&self) -> bool {
+    fn blocks_readiness(&self) -> bool {
         false
     }
 
@@ -157,12 +157,12 @@ impl BootstrapController for KubernetesService {
         if !self.reconciles {
             return Ok(());
         }
-        let mut living = identity::living(self.objects.reader(), &self.leases, Timestamp::now());
-        living.retain(|one| *one != self.own);
-        if !self.leaves.is_cancelled() {
-            living.push(self.own);
+        let mut live_replicas = identity::live_replicas(self.objects.reader(), &self.leases, Timestamp::now());
+        live_replicas.retain(|one| *one != self.own);
+        if !self.shutdown_requested.is_cancelled() {
+            live_replicas.push(self.own);
         }
-        let addresses: BTreeSet<IpAddr> = living.into_iter().map(|(address, _)| address).collect();
+        let addresses: BTreeSet<IpAddr> = live_replicas.into_iter().map(|(address, _)| address).collect();
         self.endpoints(&addresses).await?;
         self.slice(&addresses).await
     }

@@ -49,15 +49,15 @@ pub(crate) trait BootstrapController: Send + Sync {
     fn check(&self) -> &'static str;
 
     /// The interval between runs.
-    fn rhythm(&self) -> Duration;
+    fn interval(&self) -> Duration;
 
     /// The kind whose changes trigger an immediate run, if any.
-    fn follows(&self) -> Option<&Kind> {
+    fn watched_kind(&self) -> Option<&Kind> {
         None
     }
 
     /// Whether readiness waits for its first successful run.
-    fn holds_readiness(&self) -> bool {
+    fn blocks_readiness(&self) -> bool {
         true
     }
 
@@ -67,7 +67,7 @@ pub(crate) trait BootstrapController: Send + Sync {
 
 /// The dependencies shared by the bootstrap controllers.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct ControllerContext {
     /// Reads and writes objects.
     pub(crate) objects: Arc<dyn Objects>,
     /// The kinds.
@@ -83,10 +83,10 @@ pub(crate) struct Surroundings {
     /// The aggregated API servers.
     pub(crate) aggregation: Aggregation,
     /// Cancelled when shutdown is requested. The server and its controllers may keep running for a while.
-    pub(crate) leaves: CancellationToken,
+    pub(crate) shutdown_requested: CancellationToken,
 }
 
-impl Surroundings {
+impl ControllerContext {
     /// Looks up a kind that a controller needs.
     pub(crate) fn kind(&self, group: &str, plural: &str) -> Result<Arc<Kind>, Error> {
         required_kinds::kind(&self.registry, group, plural)
@@ -95,7 +95,7 @@ impl Surroundings {
 
 /// Starts all bootstrap controllers. `done` is called after each successful run.
 pub(crate) fn start<F>(
-    around: &Surroundings,
+    deps: &ControllerContext,
     allocator: &Arc<Allocator>,
     tasks: &Tasks,
     health: &Health,
@@ -107,42 +107,48 @@ where
     let keep = |controllers: Vec<Arc<dyn BootstrapController>>| {
         for controller in controllers {
             let flag = health.flag(controller.check(), Scope::Live);
-            let (cache, leaves, done) = (around.cache.clone(), around.leaves.clone(), done.clone());
+            let (cache, shutdown_requested, done) = (deps.cache.clone(), deps.shutdown_requested.clone(), done.clone());
             tasks.supervise(format!("duty {}", controller.check()), move || {
-                keep_up(controller.clone(), cache.clone(), leaves.clone(), flag.clone(), done.clone())
+                run_periodically(
+                    controller.clone(),
+                    cache.clone(),
+                    shutdown_requested.clone(),
+                    flag.clone(),
+                    done.clone(),
+                )
             });
         }
     };
     // In the order of upstream's health endpoints.
-    let identity = identity::Identity::new(around)?;
-    let burial = identity.burial();
+    let identity = identity::Identity::new(deps)?;
+    let lease_collector = identity.lease_collector();
     keep(vec![
-        Arc::new(definitions::Definitions::new(around)?),
-        Arc::new(namespaces::Namespaces::new(around)?),
-        Arc::new(authentication_config::AuthenticationConfig::new(around)?),
+        Arc::new(definitions::Definitions::new(deps)?),
+        Arc::new(namespaces::Namespaces::new(deps)?),
+        Arc::new(authentication_config::AuthenticationConfig::new(deps)?),
         Arc::new(identity),
-        Arc::new(burial),
+        Arc::new(lease_collector),
     ]);
-    checks::filled(health, "poststarthook/storage-readiness", Scope::Live, &around.cache);
+    checks::cache_synced(health, "poststarthook/storage-readiness", Scope::Live, &deps.cache);
     keep(vec![
-        Arc::new(repair::Repair::new(around, allocator)?),
-        Arc::new(roles::Roles::new(around)?),
-        Arc::new(priority_classes::PriorityClasses::new(around)?),
-        Arc::new(flow_control::FlowControl::new(around)?),
-        Arc::new(kubernetes_service::KubernetesService::new(around, allocator)?),
-        Arc::new(service_cidr::ServiceCidr::new(around, allocator)?),
-        Arc::new(availability::Availability::new(around)?),
-        Arc::new(remote_documents::RemoteDocuments::new(around)),
-        Arc::new(api_services::ApiServices::new(around)?),
+        Arc::new(repair::Repair::new(deps, allocator)?),
+        Arc::new(roles::Roles::new(deps)?),
+        Arc::new(priority_classes::PriorityClasses::new(deps)?),
+        Arc::new(flow_control::FlowControl::new(deps)?),
+        Arc::new(kubernetes_service::KubernetesService::new(deps, allocator)?),
+        Arc::new(service_cidr::ServiceCidr::new(deps, allocator)?),
+        Arc::new(availability::Availability::new(deps)?),
+        Arc::new(remote_documents::RemoteDocuments::new(deps)),
+        Arc::new(api_services::ApiServices::new(deps)?),
     ]);
     Ok(())
 }
 
 /// Runs a controller periodically, and immediately when shutdown is requested.
-async fn keep_up(
+async fn run_periodically(
     controller: Arc<dyn BootstrapController>,
     cache: Cache,
-    leaves: CancellationToken,
+    shutdown_requested: CancellationToken,
     flag: Flag,
     done: impl Fn(&'static str),
 ) {
@@ -150,12 +156,12 @@ async fn keep_up(
     if cache.heads().wait_for(|head| head.synced).await.is_err() {
         return;
     }
-    let mut backoff = Backoff::new(FIRST_RETRY, controller.rhythm());
+    let mut backoff = Backoff::new(FIRST_RETRY, controller.interval());
     loop {
-        let seen = controller.follows().map(|kind| (kind, cache.edition(&kind.storage)));
-        let knew = leaves.is_cancelled();
+        let seen = controller.watched_kind().map(|kind| (kind, cache.edition(&kind.storage)));
+        let knew = shutdown_requested.is_cancelled();
         let outcome = controller.run().await;
-        if outcome.is_ok() || !controller.holds_readiness() {
+        if outcome.is_ok() || !controller.blocks_readiness() {
             flag.pass();
         }
         match outcome {
@@ -165,10 +171,10 @@ async fn keep_up(
                 let news = async {
                     tokio::select! {
                         () = changed(&cache, seen) => {}
-                        () = leaves.cancelled(), if !knew => {}
+                        () = shutdown_requested.cancelled(), if !knew => {}
                     }
                 };
-                _ = tokio::time::timeout(controller.rhythm(), news).await;
+                _ = tokio::time::timeout(controller.interval(), news).await;
             }
             Err(status) => {
                 tracing::warn!(controller = controller.check(), error = %status, "bootstrap controller failed");

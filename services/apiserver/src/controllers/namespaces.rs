@@ -9,7 +9,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
 use super::ensure::ensure_all;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::contract::Objects;
 use crate::error::Error;
 
@@ -23,8 +23,8 @@ pub(crate) struct Namespaces {
 
 impl Namespaces {
     /// Creates the controller.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
-        Ok(Self { objects: around.objects.clone(), kind: around.kind("", "namespaces")? })
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
+        Ok(Self { objects: deps.objects.clone(), kind: deps.kind("", "namespaces")? })
     }
 }
 
@@ -34,7 +34,7 @@ impl BootstrapController for Namespaces {
         "poststarthook/start-system-namespaces-controller"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(60)
     }
 

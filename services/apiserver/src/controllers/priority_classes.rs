@@ -9,7 +9,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
 use super::ensure::ensure_all;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::contract::Objects;
 use crate::error::Error;
 
@@ -34,8 +34,8 @@ pub(crate) struct PriorityClasses {
 
 impl PriorityClasses {
     /// Creates the controller.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
-        Ok(Self { objects: around.objects.clone(), kind: around.kind("scheduling.k8s.io", "priorityclasses")? })
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
+        Ok(Self { objects: deps.objects.clone(), kind: deps.kind("scheduling.k8s.io", "priorityclasses")? })
     }
 }
 
@@ -45,7 +45,7 @@ impl BootstrapController for PriorityClasses {
         "poststarthook/scheduling/bootstrap-system-priority-classes"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(300)
     }
 

@@ -17,26 +17,26 @@ use tokio::time::{Instant, timeout_at};
 use trireme_machinery::codec::deep;
 use trireme_machinery::status::Status;
 
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::aggregation::{Aggregation, Server, entries};
 use crate::openapi::{Remote, Remotes, Specification};
 
 /// The timeouts for a resource list and for a full document.
 const TIMEOUT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
 /// The polling intervals for a server that responded, and for one that did not.
-const AGAIN: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(5)];
+const POLL_INTERVALS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(5)];
 /// When a server is polled again if its last poll reported no result, not even a failure.
-const LOST: Duration = Duration::from_secs(120);
+const LOST_POLL_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of concurrent polls.
-const MOST: usize = 16;
+const MAX_CONCURRENT: usize = 16;
 /// How long readiness waits for the first poll of all servers.
-const FIRST: Duration = Duration::from_secs(10);
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// The controller that fetches the documents of aggregated servers.
 pub(crate) struct RemoteDocuments {
-    asker: Poller,
+    poller: Poller,
     /// Only the controller's own task uses it.
     round: Mutex<Round>,
 }
@@ -45,8 +45,8 @@ pub(crate) struct RemoteDocuments {
 #[derive(Default)]
 struct Round {
     /// By APIService name.
-    asked: HashMap<String, LastPoll>,
-    asking: JoinSet<(Arc<Server>, Remote)>,
+    polls: HashMap<String, LastPoll>,
+    in_flight: JoinSet<(Arc<Server>, Remote)>,
     /// Whether an earlier round has run.
     later: bool,
 }
@@ -67,43 +67,46 @@ struct Poller {
 
 impl RemoteDocuments {
     /// Creates the controller.
-    pub(crate) fn new(around: &Surroundings) -> Self {
-        Self::of(around.aggregation.clone())
+    pub(crate) fn new(deps: &ControllerContext) -> Self {
+        Self::of(deps.aggregation.clone())
     }
 
     fn of(aggregation: Aggregation) -> Self {
-        Self { asker: Poller { aggregation }, round: Mutex::default() }
+        Self { poller: Poller { aggregation }, round: Mutex::default() }
     }
 
     /// Starts the polls that are due, up to the concurrency limit.
     fn begin(&self, round: &mut Round) {
-        let aggregation = &self.asker.aggregation;
+        let aggregation = &self.poller.aggregation;
         let (servers, remotes, now) = (aggregation.servers(), aggregation.remotes().load_full(), Instant::now());
-        round.asked.retain(|name, _| servers.iter().any(|server| server.name == *name));
+        round.polls.retain(|name, _| servers.iter().any(|server| server.name == *name));
         for server in servers.iter() {
-            let asked = round.asked.get(&server.name);
-            let will_do = asked.is_some_and(|asked| Arc::ptr_eq(&asked.server, server) && now < asked.until);
-            if will_do || round.asking.len() >= MOST {
+            let polls = round.polls.get(&server.name);
+            let is_current = polls.is_some_and(|polls| Arc::ptr_eq(&polls.server, server) && now < polls.until);
+            if is_current || round.in_flight.len() >= MAX_CONCURRENT {
                 continue;
             }
             let before = remotes.get(&server.group, &server.version).cloned();
-            let (asker, server) = (self.asker.clone(), server.clone());
-            round.asked.insert(server.name.clone(), LastPoll { server: server.clone(), until: now + LOST });
-            round.asking.spawn(async move {
-                let remote = asker.read(&server, before.as_ref()).await;
+            let (poller, server) = (self.poller.clone(), server.clone());
+            round
+                .polls
+                .insert(server.name.clone(), LastPoll { server: server.clone(), until: now + LOST_POLL_TIMEOUT });
+            round.in_flight.spawn(async move {
+                let remote = poller.read(&server, before.as_ref()).await;
                 (server, remote)
             });
         }
     }
 
     /// Publishes the current state, including a server's latest response.
-    fn publish(&self, said: Option<Remote>) {
-        let aggregation = &self.asker.aggregation;
-        let (remotes, said) = (aggregation.remotes(), said.map(Arc::new));
+    fn publish(&self, remote: Option<Remote>) {
+        let aggregation = &self.poller.aggregation;
+        let (remotes, remote) = (aggregation.remotes(), remote.map(Arc::new));
         let before = remotes.load_full();
         let of = |server: &Arc<Server>| {
-            let said = said.as_ref().filter(|said| said.group == server.group && said.version == server.version);
-            said.or_else(|| before.get(&server.group, &server.version)).cloned()
+            let remote =
+                remote.as_ref().filter(|remote| remote.group == server.group && remote.version == server.version);
+            remote.or_else(|| before.get(&server.group, &server.version)).cloned()
         };
         let now = Remotes::new(aggregation.servers().iter().filter_map(of).collect());
         if !now.is(&before) {
@@ -120,10 +123,10 @@ impl Poller {
         server: &Server,
         path: &str,
         headers: &[(HeaderName, &str)],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response<Bytes>, String> {
         let address = self.aggregation.locate(server).map_err(|status| status.message)?;
-        address.ask(server, path, headers, patience).await
+        address.request(server, path, headers, timeout).await
     }
 
     /// Fetches a server's documents, falling back to the previous ones.
@@ -133,8 +136,12 @@ impl Poller {
             None if server.available => self.resources(server).await,
             None => Err("service unavailable".to_owned()),
         };
-        if let Err(why) = &entry {
-            tracing::debug!(api_service = server.name, why, "failed to fetch an aggregated API's discovery document");
+        if let Err(reason) = &entry {
+            tracing::debug!(
+                api_service = server.name,
+                reason,
+                "failed to fetch an aggregated API's discovery document"
+            );
         }
         let fresh = entry.is_ok();
         let mut remote = Remote {
@@ -189,14 +196,14 @@ impl Poller {
     async fn specification(&self, server: &Server, remote: &mut Remote) {
         let headers = [(ACCEPT, "application/json"), (IF_NONE_MATCH, remote.etag.as_str())];
         let headers = if remote.etag.is_empty() { &headers[..1] } else { &headers[..] };
-        let Ok(answer) = self.get(server, "/openapi/v2", headers, TIMEOUT[1]).await else { return };
-        if answer.status() != 200 {
+        let Ok(response) = self.get(server, "/openapi/v2", headers, TIMEOUT[1]).await else { return };
+        if response.status() != 200 {
             return;
         }
-        let etag = answer.headers().get(ETAG).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+        let etag = response.headers().get(ETAG).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
         let path = format!("{}/", server.path());
         let read = move || {
-            let document: Value = deep::from_slice(answer.body()).ok()?;
+            let document: Value = deep::from_slice(response.body()).ok()?;
             Some(Arc::new(Specification::new(document, &path)))
         };
         if let Ok(Some(specification)) = tokio::task::spawn_blocking(read).await {
@@ -211,29 +218,29 @@ impl BootstrapController for RemoteDocuments {
         "poststarthook/apiservice-discovery-controller"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_millis(500)
     }
 
     async fn run(&self) -> Result<(), Status> {
         let mut round = self.round.lock().await;
         // Slower responses are picked up in a later round.
-        let patience = if std::mem::replace(&mut round.later, true) { self.rhythm() } else { FIRST };
-        let until = Instant::now() + patience;
+        let timeout = if std::mem::replace(&mut round.later, true) { self.interval() } else { FIRST_POLL_TIMEOUT };
+        let until = Instant::now() + timeout;
         self.publish(None);
         loop {
             self.begin(&mut round);
-            let (server, remote) = match timeout_at(until, round.asking.join_next()).await {
-                Ok(Some(Ok(told))) => told,
+            let (server, remote) = match timeout_at(until, round.in_flight.join_next()).await {
+                Ok(Some(Ok(reported))) => reported,
                 Ok(Some(Err(error))) => {
                     tracing::error!(%error, "request to an aggregated API server failed");
                     continue;
                 }
                 Ok(None) | Err(_) => return Ok(()),
             };
-            match round.asked.get_mut(&server.name) {
-                Some(asked) if Arc::ptr_eq(&asked.server, &server) => {
-                    asked.until = Instant::now() + if remote.fresh { AGAIN[0] } else { AGAIN[1] };
+            match round.polls.get_mut(&server.name) {
+                Some(polls) if Arc::ptr_eq(&polls.server, &server) => {
+                    polls.until = Instant::now() + if remote.fresh { POLL_INTERVALS[0] } else { POLL_INTERVALS[1] };
                     self.publish(Some(remote));
                 }
                 // Its APIService was deleted or has changed.
@@ -267,11 +274,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_server_is_asked_for_itself() {
+    async fn servers_are_polled_independently() {
         let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
         // One server accepts connections but never responds, and the other is not listening.
-        let silent = listen();
-        let (silent_port, gone_port) = (silent.local_addr().unwrap().port(), listen().local_addr().unwrap().port());
+        let unresponsive = listen();
+        let (unresponsive_port, gone_port) =
+            (unresponsive.local_addr().unwrap().port(), listen().local_addr().unwrap().port());
         let reader = Objects::of([
             json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "here", "namespace": "a"},
                 "spec": {"type": "ExternalName", "externalName": "127.0.0.1"}}),
@@ -284,13 +292,13 @@ mod tests {
         controller.run().await.unwrap();
         assert_eq!(priority("gone.example.com"), Some(1));
 
-        reader.put(api_service("silent.example.com", silent_port, 1));
+        reader.put(api_service("silent.example.com", unresponsive_port, 1));
         controller.run().await.unwrap();
-        assert_eq!(controller.round.lock().await.asking.len(), 1);
+        assert_eq!(controller.round.lock().await.in_flight.len(), 1);
         // A change is picked up while another poll is pending, and that server is not polled twice.
         reader.put(api_service("gone.example.com", gone_port, 2));
         controller.run().await.unwrap();
         assert_eq!((priority("gone.example.com"), priority("silent.example.com")), (Some(2), None));
-        assert_eq!(controller.round.lock().await.asking.len(), 1);
+        assert_eq!(controller.round.lock().await.in_flight.len(), 1);
     }
 }

@@ -15,7 +15,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::ensure::remove;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::allocator::{self, Allocator, MANAGED_BY, MANAGER};
 use crate::contract::{Context, Objects, Stored};
 use crate::error::Error;
@@ -33,18 +33,18 @@ pub(crate) struct Repair {
 
 impl Repair {
     /// Creates the controller, which keeps the records consistent with Services.
-    pub(crate) fn new(around: &Surroundings, allocator: &Arc<Allocator>) -> Result<Self, Error> {
+    pub(crate) fn new(deps: &ControllerContext, allocator: &Arc<Allocator>) -> Result<Self, Error> {
         Ok(Self {
-            objects: around.objects.clone(),
+            objects: deps.objects.clone(),
             allocator: allocator.clone(),
-            services: around.kind("", "services")?,
-            addresses: around.kind("networking.k8s.io", "ipaddresses")?,
+            services: deps.kind("", "services")?,
+            addresses: deps.kind("networking.k8s.io", "ipaddresses")?,
         })
     }
 
     /// Creates missing records and deletes orphaned ones. `held` are the expected records by name. `records` were read
     /// before `held` was built, so that none is newer than what it is compared with.
-    async fn mend(
+    async fn repair(
         &self,
         kind: &Arc<Kind>,
         held: &BTreeMap<String, Value>,
@@ -60,8 +60,8 @@ impl Repair {
             }
         }
         for (name, record) in records.iter().filter(|(name, _)| !held.contains_key(**name)) {
-            let made = meta::creation_timestamp(&record.value());
-            let age = made.map_or(0, |made| context.now.as_second() - made.as_second());
+            let created = meta::creation_timestamp(&record.value());
+            let age = created.map_or(0, |created| context.now.as_second() - created.as_second());
             if age < GRACE_SECONDS {
                 continue;
             }
@@ -79,7 +79,7 @@ impl BootstrapController for Repair {
         "poststarthook/start-service-ip-repair-controllers"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(180)
     }
 
@@ -87,7 +87,7 @@ impl BootstrapController for Repair {
         let reader = self.objects.reader();
         if !reader.synced() {
             // Every record would appear to be orphaned.
-            return Err(Status::service_unavailable("the watch cache is not filled yet"));
+            return Err(Status::service_unavailable("the watch cache has not synced yet"));
         }
         let reservations = self.allocator.reservations();
         let (addresses, ports) = (reader.list(&self.addresses, None), reader.list(reservations, None));
@@ -101,9 +101,9 @@ impl BootstrapController for Repair {
                 held_ports.insert(port.to_string(), allocator::reservation(port, &service));
             }
         }
-        let ours = addresses.iter().filter(|record| record.label(MANAGED_BY) == Some(MANAGER));
-        self.mend(&self.addresses, &held_addresses, &by_name(ours)).await?;
-        self.mend(reservations, &held_ports, &by_name(ports.iter())).await
+        let managed = addresses.iter().filter(|record| record.label(MANAGED_BY) == Some(MANAGER));
+        self.repair(&self.addresses, &held_addresses, &by_name(managed)).await?;
+        self.repair(reservations, &held_ports, &by_name(ports.iter())).await
     }
 }
 

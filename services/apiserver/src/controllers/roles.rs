@@ -14,7 +14,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, tree};
 
 use super::ensure::{ensure_all, merge_map, remove};
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::auth::policy;
 use crate::auth::rbac::{GROUP, PolicyRule, covers};
 use crate::contract::{Context, Objects};
@@ -38,14 +38,14 @@ pub(crate) struct Roles {
 
 impl Roles {
     /// Creates the controller.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         Ok(Self {
-            objects: around.objects.clone(),
-            cluster_roles: around.kind(GROUP, "clusterroles")?,
-            roles: around.kind(GROUP, "roles")?,
-            cluster_bindings: around.kind(GROUP, "clusterrolebindings")?,
-            bindings: around.kind(GROUP, "rolebindings")?,
-            has_recorder: around.config.enable_change_feed,
+            objects: deps.objects.clone(),
+            cluster_roles: deps.kind(GROUP, "clusterroles")?,
+            roles: deps.kind(GROUP, "roles")?,
+            cluster_bindings: deps.kind(GROUP, "clusterrolebindings")?,
+            bindings: deps.kind(GROUP, "rolebindings")?,
+            has_recorder: deps.config.enable_change_feed,
         })
     }
 
@@ -54,7 +54,7 @@ impl Roles {
         let (namespace, name) = (meta::namespace(wanted), meta::name(wanted));
         let Some(stored) = self.objects.reader().get(kind, namespace, name) else { return Ok(()) };
         let value = stored.value();
-        if is_left_alone(&value) || value["roleRef"] == wanted["roleRef"] {
+        if is_unmanaged(&value) || value["roleRef"] == wanted["roleRef"] {
             return Ok(());
         }
         let context = Context::internal(self.check());
@@ -68,7 +68,7 @@ impl BootstrapController for Roles {
         CHECK
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(600)
     }
 
@@ -78,7 +78,7 @@ impl BootstrapController for Roles {
             let kind = if meta::namespace(&object).is_empty() { &self.cluster_roles } else { &self.roles };
             (kind.clone(), object)
         });
-        ensure_all(&self.objects, self.check(), roles.collect(), amend_role).await?;
+        ensure_all(&self.objects, self.check(), roles.collect(), reconcile_role).await?;
         let bindings: Vec<(Arc<Kind>, Value)> = policy::bindings()
             .iter()
             .filter(|binding| self.has_recorder || binding.name != policy::HISTORY_READERS)
@@ -91,11 +91,11 @@ impl BootstrapController for Roles {
         for (kind, object) in &bindings {
             self.replace_wrong_binding(kind, object).await?;
         }
-        ensure_all(&self.objects, self.check(), bindings, amend_binding).await
+        ensure_all(&self.objects, self.check(), bindings, reconcile_binding).await
     }
 }
 
-fn is_left_alone(object: &Value) -> bool {
+fn is_unmanaged(object: &Value) -> bool {
     meta::annotation(object, AUTOUPDATE) == Some("false")
 }
 
@@ -103,8 +103,8 @@ fn rules(role: &Value) -> Vec<PolicyRule> {
     role.get("rules").and_then(|rules| Vec::deserialize(rules).ok()).unwrap_or_default()
 }
 
-fn amend_role(wanted: &Value, role: &mut Value) {
-    if is_left_alone(role) {
+fn reconcile_role(wanted: &Value, role: &mut Value) {
+    if is_unmanaged(role) {
         return;
     }
     merge_map(wanted, role, "labels");
@@ -122,8 +122,8 @@ fn amend_role(wanted: &Value, role: &mut Value) {
     }
 }
 
-fn amend_binding(wanted: &Value, binding: &mut Value) {
-    if is_left_alone(binding) {
+fn reconcile_binding(wanted: &Value, binding: &mut Value) {
+    if is_unmanaged(binding) {
         return;
     }
     merge_map(wanted, binding, "labels");
@@ -140,17 +140,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_comes_back_and_what_was_added_stays() {
+    fn restores_missing_rules_and_preserves_added_ones() {
         let wanted = json!({"metadata": {"labels": {"a": "b"}}, "rules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]});
         let mut role =
             json!({"metadata": {}, "rules": [{"verbs": ["list"], "apiGroups": [""], "resources": ["nodes"]}]});
-        amend_role(&wanted, &mut role);
+        reconcile_role(&wanted, &mut role);
         assert_eq!(role["rules"].as_array().unwrap().len(), 2);
         let before = role.clone();
-        amend_role(&wanted, &mut role);
+        reconcile_role(&wanted, &mut role);
         assert_eq!(role, before, "a second run changes nothing");
         let mut alone = json!({"metadata": {"annotations": {AUTOUPDATE: "false"}}, "rules": []});
-        amend_role(&wanted, &mut alone);
+        reconcile_role(&wanted, &mut alone);
         assert!(rules(&alone).is_empty());
     }
 }

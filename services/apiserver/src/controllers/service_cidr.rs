@@ -10,7 +10,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{conditions, time};
 
 use super::ensure::ensure;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::allocator::Allocator;
 use crate::contract::{Context, Objects};
 use crate::error::Error;
@@ -26,10 +26,10 @@ pub(crate) struct ServiceCidr {
 
 impl ServiceCidr {
     /// Publishes the ranges of the flags.
-    pub(crate) fn new(around: &Surroundings, allocator: &Allocator) -> Result<Self, Error> {
+    pub(crate) fn new(deps: &ControllerContext, allocator: &Allocator) -> Result<Self, Error> {
         Ok(Self {
-            objects: around.objects.clone(),
-            kind: around.kind("networking.k8s.io", "servicecidrs")?,
+            objects: deps.objects.clone(),
+            kind: deps.kind("networking.k8s.io", "servicecidrs")?,
             ranges: allocator.ranges().iter().map(ToString::to_string).collect(),
         })
     }
@@ -41,7 +41,7 @@ impl BootstrapController for ServiceCidr {
         "poststarthook/start-kubernetes-service-cidr-controller"
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_secs(60)
     }
 

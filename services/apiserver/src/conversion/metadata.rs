@@ -28,25 +28,25 @@ pub(super) fn check(original: &Value, converted: &Value, api_version: &str) -> R
 
 /// Restores the converted object's original metadata, except for labels and annotations.
 pub(super) fn restore(original: &Value, mut converted: Value) -> Result<Value, String> {
-    let answered = match converted.get_mut("metadata").map(Value::take) {
-        Some(Value::Object(answered)) => answered,
+    let returned = match converted.get_mut("metadata").map(Value::take) {
+        Some(Value::Object(returned)) => returned,
         Some(other) => return Err(format!("invalid metadata of type {} in converted object", kind_of(&other))),
         None => return Err("missing metadata in converted object".to_owned()),
     };
-    let mut kept = original["metadata"].as_object().cloned().unwrap_or_default();
+    let mut retained = original["metadata"].as_object().cloned().unwrap_or_default();
     for part in ["labels", "annotations"] {
-        match answered.get(part) {
-            None | Some(Value::Null) => _ = kept.remove(part),
+        match returned.get(part) {
+            None | Some(Value::Null) => _ = retained.remove(part),
             Some(Value::Object(pairs)) => {
-                check_pairs(part, pairs, kept.get(part))?;
-                kept.insert(part.to_owned(), Value::Object(pairs.clone()));
+                check_pairs(part, pairs, retained.get(part))?;
+                retained.insert(part.to_owned(), Value::Object(pairs.clone()));
             }
             Some(other) => {
                 return Err(format!("invalid metadata.{part} of type {} in converted object", kind_of(other)));
             }
         }
     }
-    converted["metadata"] = Value::Object(kept);
+    converted["metadata"] = Value::Object(retained);
     Ok(converted)
 }
 
@@ -75,24 +75,26 @@ mod tests {
     #[test]
     fn only_labels_and_annotations_change() {
         let original = json!({"metadata": {"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "1"}, "annotations": {"a": "1"}}});
-        let told = |metadata: Value| restore(&original, json!({"metadata": metadata, "spec": 1}));
-        let converted = told(json!({"name": "b", "labels": {"l": "2"}})).unwrap();
-        let kept = json!({"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "2"}});
-        assert_eq!(converted, json!({"metadata": kept, "spec": 1}));
-        assert!(told(json!({"labels": {"l": 2}})).unwrap_err().starts_with("metadata.labels[l] must be a string"));
+        let reported = |metadata: Value| restore(&original, json!({"metadata": metadata, "spec": 1}));
+        let converted = reported(json!({"name": "b", "labels": {"l": "2"}})).unwrap();
+        let retained = json!({"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "2"}});
+        assert_eq!(converted, json!({"metadata": retained, "spec": 1}));
+        assert!(reported(json!({"labels": {"l": 2}})).unwrap_err().starts_with("metadata.labels[l] must be a string"));
         assert!(
-            told(json!({"labels": {"l": "not a value"}})).unwrap_err().starts_with("metadata.labels: Invalid value")
+            reported(json!({"labels": {"l": "not a value"}}))
+                .unwrap_err()
+                .starts_with("metadata.labels: Invalid value")
         );
         assert!(restore(&original, json!({})).unwrap_err().starts_with("missing metadata"));
     }
 
     #[test]
-    fn it_is_the_same_object() {
+    fn converted_object_must_keep_its_identity() {
         let object = |version: &str, uid: &str| json!({"apiVersion": version, "kind": "X", "metadata": {"name": "a", "uid": uid}});
-        let told = |converted: &Value| check(&object("g/v1", "u"), converted, "g/v2");
-        assert_eq!(told(&object("g/v2", "u")), Ok(()));
-        let why = "object at index 0: invalid groupVersion (expected g/v2, received g/v1)";
-        assert_eq!(told(&object("g/v1", "u")).unwrap_err(), why);
-        assert_eq!(told(&object("g/v2", "w")).unwrap_err(), "object: must have the same UID: u != w");
+        let reported = |converted: &Value| check(&object("g/v1", "u"), converted, "g/v2");
+        assert_eq!(reported(&object("g/v2", "u")), Ok(()));
+        let reason = "object at index 0: invalid groupVersion (expected g/v2, received g/v1)";
+        assert_eq!(reported(&object("g/v1", "u")).unwrap_err(), reason);
+        assert_eq!(reported(&object("g/v2", "w")).unwrap_err(), "object: must have the same UID: u != w");
     }
 }

@@ -63,7 +63,7 @@ impl Converter {
             return Ok(downgraded(to, from.hooks.upgrade(object)));
         }
         let mut converted = self.by_webhook(to, vec![object]).await?;
-        converted.pop().ok_or_else(|| Status::internal("a conversion of nothing"))
+        converted.pop().ok_or_else(|| Status::internal("conversion returned no object"))
     }
 
     /// Converts custom resources from their declared versions to that of `to`, in one webhook request.
@@ -74,10 +74,11 @@ impl Converter {
         let conversion = to.custom.as_ref().and_then(|custom| custom.conversion.as_ref());
         let (Some(conversion), Some(first)) = (conversion, other.first()) else { return Ok(objects) };
         let gvk = meta::gvk(&objects[*first]);
-        let failed = |why: String| Status::failure(500, Reason::Unknown, format!("conversion webhook for {gvk} {why}"));
-        let target = Target::read(&conversion.client_config).map_err(|why| failed(format!("failed: {why}")))?;
-        let asked: Vec<&Value> = other.iter().map(|at| &objects[*at]).collect();
-        let question = review::Question::new(&conversion.review_versions, &api_version, &asked)
+        let failed =
+            |reason: String| Status::failure(500, Reason::Unknown, format!("conversion webhook for {gvk} {reason}"));
+        let target = Target::read(&conversion.client_config).map_err(|reason| failed(format!("failed: {reason}")))?;
+        let pending: Vec<&Value> = other.iter().map(|at| &objects[*at]).collect();
+        let request = review::ConversionRequest::new(&conversion.review_versions, &api_version, &pending)
             .ok_or_else(|| Status::failure(500, Reason::Unknown, "no supported conversion review versions"))?;
         // A read outside any trace does not start one here.
         let span = match trireme_telemetry::current() {
@@ -87,18 +88,19 @@ impl Converter {
                 .start(),
             None => tracing::Span::none(),
         };
-        let answer = self.clients.post(&target, question.body.clone(), Instant::now() + TIMEOUT, false);
-        let answer =
-            tracing::Instrument::instrument(answer, span).await.map_err(|why| failed(format!("failed: {why}")))?;
-        let converted = question.verify(answer).map_err(|why| failed(format!("failed: {why}")))?;
+        let response = self.clients.post(&target, request.body.clone(), Instant::now() + TIMEOUT, false);
+        let response = tracing::Instrument::instrument(response, span)
+            .await
+            .map_err(|reason| failed(format!("failed: {reason}")))?;
+        let converted = request.verify(response).map_err(|reason| failed(format!("failed: {reason}")))?;
         if converted.len() != other.len() {
             return Err(failed(format!("returned {} objects, expected {}", converted.len(), other.len())));
         }
         for (at, converted) in other.into_iter().zip(converted) {
             let is_same = metadata::check(&objects[at], &converted, &api_version);
-            is_same.map_err(|why| failed(format!("returned invalid {why}")))?;
+            is_same.map_err(|reason| failed(format!("returned invalid {reason}")))?;
             let restored = metadata::restore(&objects[at], converted);
-            let restored = restored.map_err(|why| failed(format!("returned invalid metadata: {why}")))?;
+            let restored = restored.map_err(|reason| failed(format!("returned invalid metadata: {reason}")))?;
             objects[at] = pruned(to, restored);
         }
         Ok(objects)

@@ -14,7 +14,7 @@ const KIND: &str = "ConversionReview";
 const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 /// A request to a conversion webhook.
-pub(super) struct Question {
+pub(super) struct ConversionRequest {
     uid: String,
     version: &'static str,
     pub(super) body: Bytes,
@@ -37,7 +37,7 @@ struct Outcome {
 
 // === impl Question ===
 
-impl Question {
+impl ConversionRequest {
     /// Builds a request for objects in a version. Returns `None` if the webhook supports none of this server's review
     /// versions.
     pub(super) fn new(understood: &[String], api_version: &str, objects: &[&Value]) -> Option<Self> {
@@ -77,36 +77,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_refused_in_upstreams_words() {
+    fn invalid_response_errors_match_upstream() {
         let object = json!({"kind": "X"});
-        let ask = |versions: &[&str]| {
+        let send = |versions: &[&str]| {
             let versions: Vec<String> = versions.iter().map(|version| (*version).to_owned()).collect();
-            Question::new(&versions, "example.com/v2", &[&object])
+            ConversionRequest::new(&versions, "example.com/v2", &[&object])
         };
-        assert!(ask(&["v7"]).is_none());
-        let question = ask(&["v7", "v1", "v1beta1"]).unwrap();
-        let sent: Value = serde_json::from_slice(&question.body).unwrap();
+        assert!(send(&["v7"]).is_none());
+        let request = send(&["v7", "v1", "v1beta1"]).unwrap();
+        let sent: Value = serde_json::from_slice(&request.body).unwrap();
         assert_eq!(sent["request"]["desiredAPIVersion"], "example.com/v2");
         assert_eq!(sent["request"]["objects"], json!([object]));
-        let told = |question: &Question, answer: Value| question.verify(serde_json::from_value(answer).unwrap());
+        let reported =
+            |request: &ConversionRequest, reply: Value| request.verify(serde_json::from_value(reply).unwrap());
         let version = json!("apiextensions.k8s.io/v1");
-        let answer = |response: Value| json!({"kind": KIND, "apiVersion": version, "response": response});
+        let reply = |response: Value| json!({"kind": KIND, "apiVersion": version, "response": response});
         assert_eq!(
-            told(&question, json!({"response": {}})).unwrap_err(),
+            reported(&request, json!({"response": {}})).unwrap_err(),
             "expected webhook response of apiextensions.k8s.io/v1, Kind=ConversionReview, got /, Kind="
         );
-        assert_eq!(told(&question, answer(Value::Null)).unwrap_err(), "no response provided");
-        let refused = told(&question, answer(json!({"uid": "x"}))).unwrap_err();
-        assert_eq!(refused, format!("expected response.uid=\"{}\", got \"x\"", question.uid));
-        let outcome = |result: Value| answer(json!({"uid": question.uid, "result": result, "convertedObjects": [1]}));
-        let refused = told(&question, outcome(json!({"status": "Failure", "message": "no such port"})));
-        assert_eq!(refused.unwrap_err(), "no such port");
-        let refused = told(&question, outcome(json!({}))).unwrap_err();
-        assert_eq!(refused, "response.result.status was '', not 'Success'");
-        assert_eq!(told(&question, outcome(json!({"status": "Success"}))).unwrap(), [json!(1)]);
+        assert_eq!(reported(&request, reply(Value::Null)).unwrap_err(), "no response provided");
+        let rejected = reported(&request, reply(json!({"uid": "x"}))).unwrap_err();
+        assert_eq!(rejected, format!("expected response.uid=\"{}\", got \"x\"", request.uid));
+        let outcome = |result: Value| reply(json!({"uid": request.uid, "result": result, "convertedObjects": [1]}));
+        let rejected = reported(&request, outcome(json!({"status": "Failure", "message": "no such port"})));
+        assert_eq!(rejected.unwrap_err(), "no such port");
+        let rejected = reported(&request, outcome(json!({}))).unwrap_err();
+        assert_eq!(rejected, "response.result.status was '', not 'Success'");
+        assert_eq!(reported(&request, outcome(json!({"status": "Success"}))).unwrap(), [json!(1)]);
         // The older review version is accepted without a kind or uid.
-        let question = ask(&["v1beta1"]).unwrap();
-        let answer = json!({"response": {"result": {"status": "Success"}, "convertedObjects": [2]}});
-        assert_eq!(told(&question, answer).unwrap(), [json!(2)]);
+        let request = send(&["v1beta1"]).unwrap();
+        let reply = json!({"response": {"result": {"status": "Success"}, "convertedObjects": [2]}});
+        assert_eq!(reported(&request, reply).unwrap(), [json!(2)]);
     }
 }

@@ -15,10 +15,10 @@ pub(crate) struct Latest {
     cache: Cache,
     remotes: Arc<ArcSwap<Remotes>>,
     address: String,
-    made: ArcSwap<Made>,
+    built: ArcSwap<Built>,
 }
 
-struct Made {
+struct Built {
     of: (Arc<Registry>, Arc<Remotes>),
     documents: Discovery,
 }
@@ -29,25 +29,25 @@ impl Latest {
     /// Serves the documents for the kinds in `cache` and for aggregated servers. `address` is as in [`Discovery::new`].
     #[must_use]
     pub(crate) fn new(cache: Cache, remotes: Arc<ArcSwap<Remotes>>, address: &str) -> Self {
-        let made = ArcSwap::from_pointee(Made::new(cache.kinds(), remotes.load_full(), address));
-        Self { cache, remotes, address: address.to_owned(), made }
+        let built = ArcSwap::from_pointee(Built::new(cache.kinds(), remotes.load_full(), address));
+        Self { cache, remotes, address: address.to_owned(), built }
     }
 }
 
 impl Documents for Latest {
     fn handle(&self, request: &Request) -> Option<Page> {
         let (kinds, remotes) = (self.cache.kinds(), self.remotes.load_full());
-        let made = self.made.load();
-        if !Arc::ptr_eq(&made.of.0, &kinds) || !Arc::ptr_eq(&made.of.1, &remotes) {
-            self.made.store(Arc::new(Made::new(kinds, remotes, &self.address)));
+        let built = self.built.load();
+        if !Arc::ptr_eq(&built.of.0, &kinds) || !Arc::ptr_eq(&built.of.1, &remotes) {
+            self.built.store(Arc::new(Built::new(kinds, remotes, &self.address)));
         }
-        self.made.load().documents.answer(request)
+        self.built.load().documents.respond(request)
     }
 }
 
 // === impl Made ===
 
-impl Made {
+impl Built {
     fn new(kinds: Arc<Registry>, remotes: Arc<Remotes>, address: &str) -> Self {
         Self { documents: Discovery::new(&kinds, &remotes, address), of: (kinds, remotes) }
     }

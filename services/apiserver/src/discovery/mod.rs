@@ -23,7 +23,7 @@ pub(crate) use latest::Latest;
 pub(crate) use paths::all as paths;
 pub(crate) use version::version;
 
-use crate::contract::{Body, Page, RawAnswer, Request};
+use crate::contract::{Body, Page, RawResponse, Request};
 use crate::openapi::Remotes;
 use crate::rest;
 use crate::rest::accept::{self, Form, Format};
@@ -92,7 +92,7 @@ impl Discovery {
         }
     }
 
-    fn answer(&self, request: &Request) -> Option<Page> {
+    fn respond(&self, request: &Request) -> Option<Page> {
         let path = match request.info.path.as_str() {
             "/" => "/",
             path => path.trim_end_matches('/'),
@@ -105,18 +105,18 @@ impl Discovery {
         };
         let none_match = request.if_none_match.as_deref();
         if let Some((list, format)) = aggregated.zip(accept::aggregated(&request.accept)) {
-            return Some(answer(list, &Form { format, ..Form::default() }, AGGREGATED, none_match, true));
+            return Some(respond(list, &Form { format, ..Form::default() }, AGGREGATED, none_match, true));
         }
         // These two are not API objects.
         let is_json = matches!(path, "/" | "/version");
         Some(match if is_json { Some(Form::default()) } else { accept::plain(&request.accept) } {
-            Some(form) => answer(document, &form, "", none_match, aggregated.is_some()),
+            Some(form) => respond(document, &form, "", none_match, aggregated.is_some()),
             None => Page::Status(Box::new(accept::not_acceptable())),
         })
     }
 }
 
-fn answer(document: &Document, form: &Form, parameters: &str, none_match: Option<&str>, tagged: bool) -> Page {
+fn respond(document: &Document, form: &Form, parameters: &str, none_match: Option<&str>, tagged: bool) -> Page {
     let mut headers = Vec::new();
     if tagged {
         headers.push(("Vary".to_owned(), "Accept".to_owned()));
@@ -128,7 +128,7 @@ fn answer(document: &Document, form: &Form, parameters: &str, none_match: Option
     let unchanged = parameters == AGGREGATED && none_match == Some(document.etag.as_str());
     let (code, body) = if unchanged { (304, Bytes::new()) } else { (200, document.in_form(form)) };
     let content_type = format!("{}{parameters}", form.format.media_type());
-    Page::Raw(RawAnswer { code, content_type, headers, body: Body::Full(body) })
+    Page::Raw(RawResponse { code, content_type, headers, body: Body::Full(body) })
 }
 
 /// Kinds that upstream still stores in an older version, whose hash clients know. Trireme stores them as v1, which

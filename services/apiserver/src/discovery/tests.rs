@@ -15,11 +15,11 @@ fn first_difference(path: &str, want: &Value, got: &Value) -> Option<String> {
 
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn documents_are_upstreams() {
-    let folder = trireme_testkit::golden().expect("TRIREME_GOLDEN is not set");
+fn documents_match_upstream() {
+    let directory = trireme_testkit::golden().expect("TRIREME_GOLDEN is not set");
     // Not every document has a golden file.
     let golden = |name: &str| -> Option<Value> {
-        let text = std::fs::read(folder.join("documents").join(name)).ok()?;
+        let text = std::fs::read(directory.join("documents").join(name)).ok()?;
         Some(serde_json::from_slice(&text).unwrap())
     };
     let registry = Registry::builtin();
@@ -51,22 +51,22 @@ fn documents_are_upstreams() {
 #[test]
 fn accept_chooses_the_form() {
     let discovery = Discovery::new(Registry::builtin(), &Remotes::default(), "192.0.2.2:26443");
-    let ask = |path: &str, accept: &str| {
+    let send = |path: &str, accept: &str| {
         let mut request = Request { accept: accept.to_owned(), ..Request::default() };
         request.info.path = path.to_owned();
-        match discovery.answer(&request) {
-            Some(Page::Raw(RawAnswer { content_type, body: Body::Full(body), .. })) => (content_type, body),
+        match discovery.respond(&request) {
+            Some(Page::Raw(RawResponse { content_type, body: Body::Full(body), .. })) => (content_type, body),
             Some(Page::Status(status)) => (status.code.to_string(), Bytes::new()),
-            _ => panic!("no answer"),
+            _ => panic!("no response"),
         }
     };
     let list = "g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
     assert_eq!(
-        ask("/apis", &format!("application/json;{list},application/json")).0,
+        send("/apis", &format!("application/json;{list},application/json")).0,
         format!("application/json;{list}")
     );
-    assert_eq!(ask("/apis", "application/json").0, "application/json");
-    assert_eq!(ask("/apis/apps", "text/plain").0, "406");
+    assert_eq!(send("/apis", "application/json").0, "application/json");
+    assert_eq!(send("/apis/apps", "text/plain").0, "406");
     let protobuf = "application/vnd.kubernetes.protobuf";
     for (path, accept, kind) in [
         ("/apis", &*format!("{protobuf};{list}"), "APIGroupDiscoveryList"),
@@ -74,21 +74,21 @@ fn accept_chooses_the_form() {
         ("/api", protobuf, "APIVersions"),
         ("/apis/apps/v1", protobuf, "APIResourceList"),
     ] {
-        let (content_type, body) = ask(path, accept);
+        let (content_type, body) = send(path, accept);
         assert_eq!(content_type, accept);
         // The encoded document has the same content as the JSON form.
         let message = trireme_machinery::codec::protobuf::open(&body).unwrap();
         assert_eq!(message.kind, kind);
         let ty = Registry::builtin().type_of(&message.api_version, kind).unwrap();
         let schema = Registry::builtin().schema();
-        let told = trireme_machinery::codec::protobuf::decode(schema, ty, message.raw).unwrap();
+        let reported = trireme_machinery::codec::protobuf::decode(schema, ty, message.raw).unwrap();
         let normal = |value: Value| {
             let strictness = trireme_machinery::schema::decode::Strictness::Ignore;
             let mut value = trireme_machinery::schema::decode::normalise(schema, ty, value, strictness).unwrap().0;
             value.as_object_mut().unwrap().retain(|key, _| !matches!(key.as_str(), "kind" | "apiVersion"));
             value
         };
-        let json = ask(path, &accept.replace(protobuf, "application/json")).1;
-        assert_eq!(normal(told), normal(serde_json::from_slice(&json).unwrap()));
+        let json = send(path, &accept.replace(protobuf, "application/json")).1;
+        assert_eq!(normal(reported), normal(serde_json::from_slice(&json).unwrap()));
     }
 }

@@ -25,7 +25,7 @@ use crate::required_kinds;
 use crate::storage::keys;
 
 /// How often seats are reallocated.
-const RHYTHM: Duration = Duration::from_secs(10);
+const ADJUST_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the cache may take to publish an event that it has dispatched.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The name under which the controller writes.
@@ -37,11 +37,11 @@ pub(crate) struct Controller {
     levels: Levels,
     hasher: RandomState,
     /// Whether a FlowSchema status update failed.
-    behind: bool,
+    status_stale: bool,
 }
 
 /// The controller's access to objects.
-struct World {
+struct Clients {
     objects: Arc<dyn Objects>,
     reader: CacheReader,
 }
@@ -61,38 +61,38 @@ impl Controller {
     pub(crate) fn new(seats: usize) -> (FlowControl, Self) {
         let control = FlowControl::new(Vec::new());
         let levels = Levels::new(seats);
-        let mut keeper = Self { control: control.clone(), levels, hasher: RandomState::new(), behind: false };
-        keeper.set(Vec::new(), Vec::new());
-        (control, keeper)
+        let mut controller = Self { control: control.clone(), levels, hasher: RandomState::new(), status_stale: false };
+        controller.set(Vec::new(), Vec::new());
+        (control, controller)
     }
 
     /// Runs until the cache stops.
     pub(crate) async fn run(mut self, objects: Arc<dyn Objects>, reader: CacheReader) {
-        if let Err(error) = self.follow(&World { objects, reader }).await {
+        if let Err(error) = self.follow(&Clients { objects, reader }).await {
             tracing::debug!(%error, "the priority and fairness controller stopped");
         }
     }
 
-    async fn follow(&mut self, world: &World) -> Result<(), Error> {
+    async fn follow(&mut self, world: &Clients) -> Result<(), Error> {
         if world.reader.cache.heads().wait_for(|head| head.synced).await.is_err() {
             return Err(Error::Stopped("the watch cache"));
         }
         // Use the built-in kinds, whether or not they are served.
         let kind = |plural: &str| required_kinds::kind(Registry::builtin(), GROUP, plural);
         let kinds = Kinds { levels: kind("prioritylevelconfigurations")?, schemas: kind("flowschemas")? };
-        let mut rhythm = interval(RHYTHM);
-        rhythm.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(ADJUST_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mut levels = subscribe(world, &kinds.levels).await?;
             let mut schemas = subscribe(world, &kinds.schemas).await?;
-            self.digest(world, &kinds).await;
+            self.apply_objects(world, &kinds).await;
             loop {
-                let told = tokio::select! {
-                    told = levels.events.recv() => told,
-                    told = schemas.events.recv() => told,
-                    _ = rhythm.tick() => {
-                        if self.behind || self.levels.has_leftovers() {
-                            self.digest(world, &kinds).await;
+                let dispatch = tokio::select! {
+                    dispatch = levels.events.recv() => dispatch,
+                    dispatch = schemas.events.recv() => dispatch,
+                    _ = ticker.tick() => {
+                        if self.status_stale || self.levels.has_quiescing() {
+                            self.apply_objects(world, &kinds).await;
                         } else {
                             self.levels.adjust();
                         }
@@ -100,7 +100,7 @@ impl Controller {
                     }
                 };
                 // The watch ended, so subscribe again.
-                let Some(Dispatch::Event(_, event)) = told else { break };
+                let Some(Dispatch::Event(_, event)) = dispatch else { break };
                 let mut revision = event.revision;
                 for events in [&mut levels.events, &mut schemas.events] {
                     while let Ok(Dispatch::Event(_, event)) = events.try_recv() {
@@ -108,13 +108,13 @@ impl Controller {
                     }
                 }
                 world.reader.cache.reached(revision, Instant::now() + TIMEOUT).await;
-                self.digest(world, &kinds).await;
+                self.apply_objects(world, &kinds).await;
             }
         }
     }
 
     /// Applies the current objects and updates the status of the FlowSchemas.
-    async fn digest(&mut self, world: &World, kinds: &Kinds) {
+    async fn apply_objects(&mut self, world: &Clients, kinds: &Kinds) {
         let levels = world.reader.list(&kinds.levels, None);
         let levels: Vec<Object<LevelSpec>> = levels.iter().filter_map(|stored| Object::read(stored)).collect();
         let there: BTreeSet<String> = levels.iter().map(|level| level.name.clone()).collect();
@@ -123,13 +123,13 @@ impl Controller {
         let level_of = |schema: &Object<SchemaSpec>| schema.spec.priority_level_configuration.name.clone();
         let usable = schemas.iter().map(|(schema, _)| schema).filter(|schema| there.contains(&level_of(schema)));
         self.set(levels, usable.cloned().collect());
-        self.control.inner.digested.store(true, Ordering::Relaxed);
-        self.behind = false;
+        self.control.inner.configured.store(true, Ordering::Relaxed);
+        self.status_stale = false;
         for (schema, stored) in schemas {
             let level = level_of(&schema);
-            if let Err(status) = tell(world, &kinds.schemas, &stored, &level, there.contains(&level)).await {
+            if let Err(status) = update_status(world, &kinds.schemas, &stored, &level, there.contains(&level)).await {
                 tracing::warn!(error = %status, schema = schema.name, "failed to update a FlowSchema's Dangling condition");
-                self.behind = true;
+                self.status_stale = true;
             }
         }
     }
@@ -142,7 +142,7 @@ impl Controller {
             }
         }
         self.levels.set(levels);
-        self.control.inner.levels.store(Arc::new(self.levels.shown()));
+        self.control.inner.levels.store(Arc::new(self.levels.statuses()));
         for schema in mandatory_schemas().iter().filter_map(Object::of) {
             if schemas.iter().all(|other| other.name != schema.name) {
                 schemas.push(schema);
@@ -154,33 +154,39 @@ impl Controller {
     }
 
     fn schema(&self, object: Object<SchemaSpec>) -> Option<Arc<Schema>> {
-        let kept = self.levels.get(&object.spec.priority_level_configuration.name)?;
+        let level = self.levels.get(&object.spec.priority_level_configuration.name)?;
         Some(Arc::new(Schema {
-            figures: SchemaMetrics::new(&kept.object.name, &object.name),
-            ids: Arc::new(FlowIds { schema: object.uid, level: kept.object.uid.clone() }),
+            metrics: SchemaMetrics::new(&level.object.name, &object.name),
+            ids: Arc::new(FlowIds { schema: object.uid, level: level.object.uid.clone() }),
             name: object.name,
             rules: object.spec.rules,
             method: object.spec.distinguisher_method,
-            exempt: kept.object.spec.is_exempt(),
-            most_of_one: kept.object.spec.most_of_one(kept.nominal),
-            level: kept.level.clone(),
+            exempt: level.object.spec.is_exempt(),
+            max_seats: level.object.spec.max_seats(level.nominal),
+            level: level.level.clone(),
             hasher: self.hasher.clone(),
         }))
     }
 }
 
 /// Subscribes to future events for a kind.
-async fn subscribe(world: &World, kind: &Kind) -> Result<Subscription, Error> {
+async fn subscribe(world: &Clients, kind: &Kind) -> Result<Subscription, Error> {
     let all = Arc::new(Selection::all(keys::key(&world.reader.root, &kind.storage, "", "")));
     world.reader.cache.subscribe(&kind.storage, all, Begin::Now).await?.map_err(|_| Error::Compacted)
 }
 
 /// Records in a FlowSchema's status whether its level exists, unless that is already up to date.
-async fn tell(world: &World, kind: &Arc<Kind>, stored: &Stored, level: &str, there: bool) -> Result<(), Status> {
+async fn update_status(
+    world: &Clients,
+    kind: &Arc<Kind>,
+    stored: &Stored,
+    level: &str,
+    there: bool,
+) -> Result<(), Status> {
     let context = Context::internal(NAME);
     let now = time::format(context.now);
-    let mut told = stored.value();
-    if !settle(&mut told, level, there, &now) {
+    let mut dispatch = stored.value();
+    if !settle(&mut dispatch, level, there, &now) {
         return Ok(());
     }
     let mut change = |value: &mut Value| {
@@ -210,8 +216,8 @@ mod tests {
     use crate::contract::{RequestInfo, UserInfo};
 
     #[tokio::test]
-    async fn before_there_are_objects_masters_are_exempt_and_all_others_share_the_seats() {
-        let (control, keeper) = Controller::new(600);
+    async fn initial_configuration_exempts_masters_and_shares_seats() {
+        let (control, controller) = Controller::new(600);
         let schema = |groups: &[&str]| {
             let info = RequestInfo::parse("GET", "/api/v1/pods", false, None);
             control.schema(&UserInfo::new("u", groups), &info).unwrap()
@@ -220,20 +226,20 @@ mod tests {
         assert_eq!(schema(&["system:authenticated"]).name, "catch-all");
         // A user without any group matches too.
         assert_eq!(schema(&[]).name, "catch-all");
-        assert_eq!(keeper.levels.get("catch-all").unwrap().nominal, 600);
-        assert!(!control.is_digested());
+        assert_eq!(controller.levels.get("catch-all").unwrap().nominal, 600);
+        assert!(!control.is_configured());
     }
 
     #[test]
-    fn a_schema_is_told_once_whether_its_level_is_there() {
+    fn dangling_condition_is_written_once() {
         let mut schema = json!({"status": {"conditions": [{"type": "Other"}]}});
         assert!(settle(&mut schema, "l", false, "t1"));
         assert!(!settle(&mut schema, "l", false, "t2"));
         let conditions = schema["status"]["conditions"].as_array().unwrap();
-        let why =
+        let reason =
             "This FlowSchema references the PriorityLevelConfiguration object named \"l\" but there is no such object";
         assert_eq!(conditions.len(), 2);
-        assert_eq!((&conditions[1]["status"], &conditions[1]["message"]), (&json!("True"), &json!(why)));
+        assert_eq!((&conditions[1]["status"], &conditions[1]["message"]), (&json!("True"), &json!(reason)));
         assert!(settle(&mut schema, "l", true, "t3"));
         assert_eq!(schema["status"]["conditions"][1]["reason"], "Found");
     }

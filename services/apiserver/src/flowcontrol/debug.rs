@@ -10,11 +10,11 @@ use trireme_machinery::gvk::api_version;
 use super::FlowControl;
 use super::level::{Level, WaitHandle, WaitingRequest};
 use super::queue::{Cost, Queue, Work};
-use crate::contract::{Body, Documents, Page, RawAnswer, Request, RequestInfo};
+use crate::contract::{Body, Documents, Page, RawResponse, Request, RequestInfo};
 
-const PLACE: &str = "/debug/api_priority_and_fairness/";
+const PATH_PREFIX: &str = "/debug/api_priority_and_fairness/";
 /// The minimum column width, including padding.
-const NARROWEST: usize = 8;
+const MIN_COLUMN_WIDTH: usize = 8;
 
 const LEVELS: [&str; 10] = [
     "PriorityLevelName",
@@ -60,25 +60,25 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 type Row = Vec<String>;
 
 /// A priority level that exists, or was removed and still has requests.
-pub(super) struct Shown {
+pub(super) struct LevelStatus {
     pub(super) level: Arc<Level>,
     /// Whether it is removed when its last request finishes.
-    pub(super) leaves: bool,
+    pub(super) quiescing: bool,
 }
 
 /// The debug endpoints.
-pub(crate) struct Pages(pub(crate) FlowControl);
+pub(crate) struct DebugEndpoints(pub(crate) FlowControl);
 
-impl Documents for Pages {
+impl Documents for DebugEndpoints {
     fn handle(&self, request: &Request) -> Option<Page> {
         let levels = self.0.inner.levels.load();
-        let rows = match request.info.path.strip_prefix(PLACE)? {
+        let rows = match request.info.path.strip_prefix(PATH_PREFIX)? {
             "dump_priority_levels" => levels.iter().map(level).collect(),
             "dump_queues" => levels.iter().flat_map(queues).collect(),
             "dump_requests" => {
                 let details = request.param("includeRequestDetails").is_some_and(|value| !value.is_empty());
                 let more: &[&str] = if details { &DETAILS } else { &[] };
-                let rows = levels.iter().flat_map(|shown| requests(shown, details)).collect();
+                let rows = levels.iter().flat_map(|rendered| requests(rendered, details)).collect();
                 return Some(page(&[&REQUESTS[..], more].concat(), rows));
             }
             _ => return None,
@@ -88,19 +88,19 @@ impl Documents for Pages {
     }
 }
 
-fn level(Shown { level, leaves }: &Shown) -> Row {
-    let (active, waiting, running) = level.look(|queues| {
+fn level(LevelStatus { level, quiescing }: &LevelStatus) -> Row {
+    let (active, waiting, running) = level.inspect(|queues| {
         let active = queues.each().iter().filter(|queue| !queue.waiting.is_empty()).count();
         (active, queues.waiting(), queues.running())
     });
     let idle = waiting == 0 && running == 0;
-    let mut row = vec![level.name.clone(), active.to_string(), idle.to_string(), leaves.to_string()];
+    let mut row = vec![level.name.clone(), active.to_string(), idle.to_string(), quiescing.to_string()];
     row.extend([waiting, running].map(|count| count.to_string()));
     row.extend(level.tally(waiting).map(|count| count.to_string()));
     row
 }
 
-fn queues(Shown { level, .. }: &Shown) -> Vec<Row> {
+fn queues(LevelStatus { level, .. }: &LevelStatus) -> Vec<Row> {
     let row = |(index, queue): (usize, &Queue<WaitHandle>)| {
         let seats = |count: fn(Cost) -> usize| queue.waiting.iter().map(|one| count(one.cost)).sum::<usize>();
         vec![
@@ -115,17 +115,17 @@ fn queues(Shown { level, .. }: &Shown) -> Vec<Row> {
             seat_seconds(queue.load),
         ]
     };
-    level.look(|queues| queues.each().iter().enumerate().map(row).collect())
+    level.inspect(|queues| queues.each().iter().enumerate().map(row).collect())
 }
 
-fn requests(Shown { level, .. }: &Shown, details: bool) -> Vec<Row> {
-    level.look(|queues| {
+fn requests(LevelStatus { level, .. }: &LevelStatus, details: bool) -> Vec<Row> {
+    level.inspect(|queues| {
         let waiting = queues.each().iter().enumerate();
         let waiting =
             waiting.flat_map(|(queue, all)| all.waiting.iter().enumerate().map(move |(at, one)| (queue, at, one)));
         waiting
             .map(|(queue, at, one)| {
-                let WaitingRequest { schema, flow, user, info, came } = &one.waiter.asked;
+                let WaitingRequest { schema, flow, user, info, arrived_at } = &one.waiter.request;
                 let lingers = i64::try_from(one.cost.lingers.as_nanos()).unwrap_or(i64::MAX);
                 let mut row = vec![
                     level.name.clone(),
@@ -133,7 +133,7 @@ fn requests(Shown { level, .. }: &Shown, details: bool) -> Vec<Row> {
                     queue.to_string(),
                     at.to_string(),
                     flow.clone(),
-                    came.to_string(),
+                    arrived_at.to_string(),
                     one.cost.seats.to_string(),
                     one.cost.after.to_string(),
                     duration::format(lingers),
@@ -142,8 +142,8 @@ fn requests(Shown { level, .. }: &Shown, details: bool) -> Vec<Row> {
                 if details {
                     let version = api_version(&info.group, &info.version);
                     let RequestInfo { verb, path, namespace, name, resource, subresource, .. } = info;
-                    let told = [user, verb, path, namespace, name, &version, resource, subresource];
-                    row.extend(told.into_iter().cloned());
+                    let reported = [user, verb, path, namespace, name, &version, resource, subresource];
+                    row.extend(reported.into_iter().cloned());
                 }
                 row
             })
@@ -162,7 +162,7 @@ fn seat_seconds(work: Work) -> String {
 fn page(header: &[&str], rows: Vec<Row>) -> Page {
     let mut all: Vec<Row> = vec![header.iter().map(ToString::to_string).collect()];
     all.extend(rows);
-    Page::Raw(RawAnswer {
+    Page::Raw(RawResponse {
         code: 200,
         content_type: "text/plain; charset=utf-8".to_owned(),
         headers: Vec::new(),
@@ -175,7 +175,7 @@ fn table(rows: &[Row]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|cell| cell.chars().count() + ", ".len()).max().unwrap_or_default().max(NARROWEST)
+        cells.map(|cell| cell.chars().count() + ", ".len()).max().unwrap_or_default().max(MIN_COLUMN_WIDTH)
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let mut text = String::new();
@@ -205,35 +205,35 @@ mod tests {
     use crate::flowcontrol::deck::Deck;
     use crate::flowcontrol::queues::Rule;
 
-    fn read(pages: &Pages, page: &str, details: &str) -> Vec<Vec<String>> {
-        let info = RequestInfo::parse("GET", &format!("{PLACE}{page}"), false, None);
+    fn read(pages: &DebugEndpoints, page: &str, details: &str) -> Vec<Vec<String>> {
+        let info = RequestInfo::parse("GET", &format!("{PATH_PREFIX}{page}"), false, None);
         let query = vec![("includeRequestDetails".to_owned(), details.to_owned())];
-        let Some(Page::Raw(answer)) = pages.handle(&Request { info, query, ..Request::default() }) else { panic!() };
-        let Body::Full(body) = answer.body else { panic!() };
+        let Some(Page::Raw(response)) = pages.handle(&Request { info, query, ..Request::default() }) else { panic!() };
+        let Body::Full(body) = response.body else { panic!() };
         let text = String::from_utf8(body.to_vec()).unwrap();
         text.lines().map(|line| line.split(',').map(|cell| cell.trim().to_owned()).collect()).collect()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn levels_queues_and_those_who_wait_are_told() {
+    async fn dumps_levels_queues_and_waiting_requests() {
         let level = Level::new("l", Rule::Queue(Deck::new(1, 1), 2), 1);
         let control = FlowControl::new(Vec::new());
-        control.inner.levels.store(Arc::new(vec![Shown { level: level.clone(), leaves: false }]));
-        let pages = Pages(control);
+        control.inner.levels.store(Arc::new(vec![LevelStatus { level: level.clone(), quiescing: false }]));
+        let pages = DebugEndpoints(control);
         let until = Instant::now() + Duration::from_secs(9);
         let info = RequestInfo::parse("GET", "/apis/apps/v1/namespaces/a/deployments", false, None);
-        let asked = || WaitingRequest {
+        let request = || WaitingRequest {
             schema: "s".to_owned(),
             flow: "f".to_owned(),
             user: "u".to_owned(),
             info: info.clone(),
-            came: jiff::Timestamp::UNIX_EPOCH,
+            arrived_at: jiff::Timestamp::UNIX_EPOCH,
         };
-        let _seat = level.sit(0, Cost::seats(1), until, asked, || ()).await.unwrap();
-        let mut gone = Box::pin(level.sit(0, Cost::seats(1), until, asked, || ()));
+        let _seat = level.acquire_seats(0, Cost::seats(1), until, request, || ()).await.unwrap();
+        let mut gone = Box::pin(level.acquire_seats(0, Cost::seats(1), until, request, || ()));
         assert!(poll!(&mut gone).is_pending());
         drop(gone);
-        let mut waits = pin!(level.sit(0, Cost::seats(1), until, asked, || ()));
+        let mut waits = pin!(level.acquire_seats(0, Cost::seats(1), until, request, || ()));
         assert!(poll!(&mut waits).is_pending());
         let levels = read(&pages, "dump_priority_levels", "");
         assert_eq!(levels[0], LEVELS);
@@ -253,7 +253,7 @@ mod tests {
 
     /// The output of Go's tabwriter.
     #[test]
-    fn columns_are_as_wide_as_they_must_be() {
+    fn columns_fit_their_cells() {
         let rows = [["Name", "Much longer", "Last"], ["a", "b", "c"]].map(|row| row.map(str::to_owned).to_vec());
         assert_eq!(table(&rows), "Name,   Much longer, Last\na,      b,           c\n");
     }

@@ -3,7 +3,7 @@
 //! Two flows rarely have the same hand, so a flow that fills its queues leaves the others at least one.
 
 /// The maximum hand size. With more cards the hash could not distinguish all hands, so validation rejects it.
-const LARGEST: usize = 15;
+const MAX_HAND_SIZE: usize = 15;
 
 /// Shuffle sharding of flows over queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(super) struct Deck {
 /// The queues of one flow.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Hand {
-    cards: [usize; LARGEST],
+    cards: [usize; MAX_HAND_SIZE],
     len: usize,
 }
 
@@ -25,7 +25,7 @@ impl Deck {
     /// A deck of `size` queues, of which each flow gets `hand`.
     pub(super) fn new(size: usize, hand: usize) -> Self {
         let size = size.max(1);
-        Self { size, hand: hand.clamp(1, size.min(LARGEST)) }
+        Self { size, hand: hand.clamp(1, size.min(MAX_HAND_SIZE)) }
     }
 
     /// The number of queues.
@@ -35,7 +35,7 @@ impl Deck {
 
     /// The hand for a hash: distinct queues, with every set of them equally likely.
     pub(super) fn deal(self, mut hash: u64) -> Hand {
-        let mut rests = [0; LARGEST];
+        let mut rests = [0; MAX_HAND_SIZE];
         for (dealt, rest) in rests.iter_mut().enumerate().take(self.hand) {
             let left = (self.size - dealt) as u64;
             *rest = (hash % left) as usize;
@@ -71,7 +71,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_hand_has_different_cards(hash: u64, size in 1usize..600, hand in 1usize..=LARGEST) {
+        fn a_hand_has_different_cards(hash: u64, size in 1usize..600, hand in 1usize..=MAX_HAND_SIZE) {
             let hand = hand.min(size);
             let dealt: BTreeSet<usize> = Deck::new(size, hand).deal(hash).from(0).collect();
             prop_assert_eq!(dealt.len(), hand);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn every_hand_is_as_likely() {
+    fn hands_are_equally_likely() {
         // Deal every ordering of 3 out of 20 cards once, so each of the 1140 sets appears 6 times.
         let deck = Deck::new(20, 3);
         let mut seen: BTreeMap<Vec<usize>, usize> = BTreeMap::new();

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_period_has_its_time_weighted_figures() {
+    fn period_statistics_are_time_weighted() {
         let at = Duration::from_secs;
         let mut demand = Demand::default();
         demand.set(at(0), 2);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn demand_is_forgotten_slowly() {
+    fn demand_decays_slowly() {
         let mut smoothed = Smoothed::default();
         let period = |mean: f64| Period { lasted: true, most: mean, mean, deviation: 0.0 };
         smoothed.add(period(100.0));

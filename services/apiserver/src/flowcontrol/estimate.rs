@@ -7,46 +7,46 @@ use crate::contract::Request;
 use crate::input::options::flag;
 
 /// The maximum seats for a list and for a write.
-const MOST_OF_LIST: usize = 100;
-const MOST_OF_WRITE: usize = 10;
+const MAX_LIST_SEATS: usize = 100;
+const MAX_WRITE_SEATS: usize = 10;
 /// The bytes per seat of a list, and the most bytes held at once by a response that is streamed from the cache.
-const BYTES_A_SEAT: usize = 100_000;
-const BYTES_AT_ONCE: usize = 1_000_000;
+const BYTES_PER_SEAT: usize = 100_000;
+const MAX_BUFFERED_BYTES: usize = 1_000_000;
 /// Notifying this many watchers of an event takes one seat for this long.
-const WATCHERS_A_SEAT: usize = 10;
-const TELLING: Duration = Duration::from_millis(5);
+const WATCHERS_PER_SEAT: usize = 10;
+const NOTIFY_DURATION: Duration = Duration::from_millis(5);
 
 /// Storage statistics of a resource.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Stock {
+pub(super) struct StorageStats {
     /// The number of objects.
     pub(super) objects: usize,
     /// Their total size.
     pub(super) bytes: usize,
 }
 
-/// A request's cost, capped at `most` seats (`None`: the level sets no limit). `stock` returns `None` for an unknown
+/// A request's cost, capped at `max` seats (`None`: the level sets no limit). `storage_stats` returns `None` for an unknown
 /// resource.
 pub(super) fn cost(
     request: &Request,
-    most: Option<usize>,
-    stock: impl FnOnce() -> Option<Stock>,
+    max: Option<usize>,
+    storage_stats: impl FnOnce() -> Option<StorageStats>,
     watchers: impl FnOnce() -> usize,
 ) -> Cost {
     let info = &request.info;
-    let at_most = |limit: usize| most.unwrap_or(limit).min(limit);
+    let at_most = |limit: usize| max.unwrap_or(limit).min(limit);
     match info.verb.as_str() {
-        "list" | "watch" => list(request, at_most(MOST_OF_LIST), stock),
+        "list" | "watch" => list(request, at_most(MAX_LIST_SEATS), storage_stats),
         "create" | "update" | "patch" | "delete" if info.is_resource => {
             // Tokens cannot be watched.
             let token = info.resource == "serviceaccounts" && info.subresource == "token";
-            if token { Cost::seats(1) } else { write(watchers(), at_most(MOST_OF_WRITE)) }
+            if token { Cost::seats(1) } else { write(watchers(), at_most(MAX_WRITE_SEATS)) }
         }
         _ => Cost::seats(1),
     }
 }
 
-fn list(request: &Request, most: usize, stock: impl FnOnce() -> Option<Stock>) -> Cost {
+fn list(request: &Request, max: usize, storage_stats: impl FnOnce() -> Option<StorageStats>) -> Cost {
     let text = |name: &str| request.param(name).unwrap_or_default();
     let (revision, matching) = (text("resourceVersion"), text("resourceVersionMatch"));
     let watch = request.info.verb == "watch";
@@ -57,10 +57,10 @@ fn list(request: &Request, most: usize, stock: impl FnOnce() -> Option<Stock>) -
         "" => 0,
         limit => match limit.parse::<i64>() {
             Ok(limit) => usize::try_from(limit).unwrap_or(0),
-            Err(_) => return Cost::seats(most),
+            Err(_) => return Cost::seats(max),
         },
     };
-    let Some(Stock { objects, bytes }) = stock() else { return Cost::seats(1) };
+    let Some(StorageStats { objects, bytes }) = storage_stats() else { return Cost::seats(1) };
     let cached = watch
         || match matching {
             "NotOlderThan" => true,
@@ -77,18 +77,18 @@ fn list(request: &Request, most: usize, stock: impl FnOnce() -> Option<Stock>) -
         page
     };
     let bytes = held * (bytes / objects.max(1));
-    let bytes = if cached { bytes.min(BYTES_AT_ONCE) } else { bytes };
-    Cost::seats(bytes.div_ceil(BYTES_A_SEAT).clamp(1, most.max(1)))
+    let bytes = if cached { bytes.min(MAX_BUFFERED_BYTES) } else { bytes };
+    Cost::seats(bytes.div_ceil(BYTES_PER_SEAT).clamp(1, max.max(1)))
 }
 
 /// Notifying watchers takes extra seats after the response. With fewer seats it takes longer.
-fn write(watchers: usize, most: usize) -> Cost {
-    if watchers < WATCHERS_A_SEAT {
+fn write(watchers: usize, max: usize) -> Cost {
+    if watchers < WATCHERS_PER_SEAT {
         return Cost::seats(1);
     }
-    let seats = watchers.div_ceil(WATCHERS_A_SEAT);
-    let after = seats.min(most.max(1));
-    Cost { seats: 1, after, lingers: TELLING.mul_f64(seats as f64 / after as f64) }
+    let seats = watchers.div_ceil(WATCHERS_PER_SEAT);
+    let after = seats.min(max.max(1));
+    Cost { seats: 1, after, lingers: NOTIFY_DURATION.mul_f64(seats as f64 / after as f64) }
 }
 
 #[cfg(test)]
@@ -108,8 +108,8 @@ mod tests {
     /// Upstream's table: query, objects, their size, maximum seats, seats. Here reads without a revision are served
     /// from the cache.
     #[test]
-    fn lists_cost_what_they_hold_in_memory() {
-        for (query, objects, size, most, seats) in [
+    fn list_cost_follows_memory_use() {
+        for (query, objects, size, max, seats) in [
             ("limit=invalid", 799, 10_000, 100, 100),
             ("limit=399&resourceVersion=1", 699, 10_000, 100, 40),
             ("resourceVersion=1", 699, 10_000, 100, 10),
@@ -131,8 +131,8 @@ mod tests {
             ("watch=true&resourceVersion=1", 799, 1_000, 100, 1),
             ("watch=true&sendInitialEvents=true&resourceVersion=1", 799, 1_000, 100, 8),
         ] {
-            let stock = Stock { objects, bytes: objects * size };
-            let cost = cost(&request("GET", "/apis/foo.bar/v1/events", query), Some(most), || Some(stock), || 0);
+            let storage_stats = StorageStats { objects, bytes: objects * size };
+            let cost = cost(&request("GET", "/apis/foo.bar/v1/events", query), Some(max), || Some(storage_stats), || 0);
             assert_eq!(cost, Cost::seats(seats), "{query}");
         }
         let unknown = cost(&request("GET", "/apis/foo.bar/v1/events", ""), Some(100), || None, || 0);
@@ -141,14 +141,14 @@ mod tests {
 
     /// Upstream's table: watchers, maximum seats, and seats and milliseconds after the response.
     #[test]
-    fn writes_cost_their_watchers() {
+    fn write_cost_follows_watcher_count() {
         let foos = "/apis/foo.bar/v1/foos";
-        for (watchers, most, after, lingers) in
+        for (watchers, max, after, lingers) in
             [(0, 10, 0, 0), (5, 10, 0, 0), (29, 10, 3, 5), (199, 10, 10, 10), (100, 5, 5, 10), (1000, 20, 10, 50)]
         {
             let expected = Cost { seats: 1, after, lingers: Duration::from_millis(lingers) };
             for (method, path) in [("POST", foos.to_owned()), ("DELETE", format!("{foos}/f"))] {
-                let cost = cost(&request(method, &path, ""), Some(most), || None, || watchers);
+                let cost = cost(&request(method, &path, ""), Some(max), || None, || watchers);
                 assert_eq!(cost, expected, "{watchers} watchers, {method}");
             }
         }

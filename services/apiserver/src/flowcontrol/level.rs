@@ -20,21 +20,21 @@ use crate::contract::RequestInfo;
 pub(super) struct Level {
     /// Its object's name.
     pub(super) name: String,
-    counted: Counted,
+    counted: Counters,
     /// Computes Retry-After for rejected requests.
     retry: Retry,
     state: Mutex<State>,
-    begun: Instant,
+    started: Instant,
     /// The runtime for timers. A request may be dropped on a thread whose own runtime is shutting down.
     runtime: Handle,
 }
 
 /// Request counters since the level was created.
 #[derive(Default)]
-struct Counted {
+struct Counters {
     /// Requests that were dispatched, immediately or after waiting.
     served: AtomicUsize,
-    refused: AtomicUsize,
+    rejected: AtomicUsize,
     /// Requests that were queued, and of these, those that were dispatched and those that timed out.
     queued: AtomicUsize,
     called: AtomicUsize,
@@ -50,25 +50,25 @@ pub(super) struct WaitingRequest {
     pub(super) flow: String,
     pub(super) user: String,
     pub(super) info: RequestInfo,
-    pub(super) came: Timestamp,
+    pub(super) arrived_at: Timestamp,
 }
 
 /// A request that waits for a seat, and the channel that notifies it.
 #[derive(Debug)]
 pub(super) struct WaitHandle {
-    pub(super) asked: WaitingRequest,
+    pub(super) request: WaitingRequest,
     seat: oneshot::Sender<Seat>,
 }
 
 struct State {
     queues: Queues<WaitHandle>,
     /// Whether a timer is set for the next lingering seat to be released.
-    alarmed: bool,
+    timer_set: bool,
 }
 
 /// Why a request gets no seat, using upstream's reasons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum RejectReason {
     QueueFull,
     ConcurrencyLimit,
     TimeOut,
@@ -90,7 +90,7 @@ impl Waiter for WaitHandle {
 
 // === impl Refusal ===
 
-impl Refusal {
+impl RejectReason {
     /// The `reason` label of its metric.
     pub(super) fn reason(self) -> &'static str {
         match self {
@@ -108,10 +108,10 @@ impl Level {
     pub(super) fn new(name: &str, rule: Rule, seats: usize) -> Arc<Self> {
         Arc::new(Self {
             name: name.to_owned(),
-            counted: Counted::default(),
+            counted: Counters::default(),
             retry: Retry::default(),
-            state: Mutex::new(State { queues: Queues::new(rule, seats), alarmed: false }),
-            begun: Instant::now(),
+            state: Mutex::new(State { queues: Queues::new(rule, seats), timer_set: false }),
+            started: Instant::now(),
             runtime: Handle::current(),
         })
     }
@@ -127,16 +127,16 @@ impl Level {
     }
 
     /// Inspects its queues.
-    pub(super) fn look<R>(&self, see: impl FnOnce(&Queues<WaitHandle>) -> R) -> R {
+    pub(super) fn inspect<R>(&self, see: impl FnOnce(&Queues<WaitHandle>) -> R) -> R {
         see(&self.state.lock().queues)
     }
 
     /// The numbers of dispatched, rejected, timed-out and cancelled requests, given that `waiting` are still queued.
     pub(super) fn tally(&self, waiting: usize) -> [usize; 4] {
-        let Counted { served, refused, queued, called, late } = &self.counted;
-        let [served, refused, queued, called, late] =
-            [served, refused, queued, called, late].map(|count| count.load(Ordering::Relaxed));
-        [served, refused, late, queued.saturating_sub(called + late + waiting)]
+        let Counters { served, rejected, queued, called, late } = &self.counted;
+        let [served, rejected, queued, called, late] =
+            [served, rejected, queued, called, late].map(|count| count.load(Ordering::Relaxed));
+        [served, rejected, late, queued.saturating_sub(called + late + waiting)]
     }
 
     /// Its demand since the previous call.
@@ -145,27 +145,27 @@ impl Level {
     }
 
     /// Records a rejection and returns the Retry-After in seconds.
-    pub(super) fn refused(&self) -> i32 {
-        self.retry.refused(i64::try_from(self.begun.elapsed().as_secs()).unwrap_or(i64::MAX))
+    pub(super) fn rejected(&self) -> i32 {
+        self.retry.rejected(i64::try_from(self.started.elapsed().as_secs()).unwrap_or(i64::MAX))
     }
 
-    /// Acquires a seat, waiting no longer than `until`, and returns it with the wait time. `asked` and `waits` are
+    /// Acquires a seat, waiting no longer than `until`, and returns it with the wait time. `request` and `waits` are
     /// called if the request has to wait, and their results are held while it does.
-    pub(super) async fn sit<W>(
+    pub(super) async fn acquire_seats<W>(
         self: &Arc<Self>,
         hash: u64,
         cost: Cost,
         until: Instant,
-        asked: impl FnOnce() -> WaitingRequest,
+        request: impl FnOnce() -> WaitingRequest,
         waits: impl FnOnce() -> W,
-    ) -> Result<(Seat, Duration), Refusal> {
-        let (mut seat, mut came) = (None, Duration::ZERO);
+    ) -> Result<(Seat, Duration), RejectReason> {
+        let (mut seat, mut arrived_at) = (None, Duration::ZERO);
         let arrival = self.with(|queues, now| {
-            came = now;
+            arrived_at = now;
             queues.arrive(now, hash, cost, || {
                 let (sender, receiver) = oneshot::channel();
                 seat = Some(receiver);
-                WaitHandle { asked: asked(), seat: sender }
+                WaitHandle { request: request(), seat: sender }
             })
         });
         let count = |what: &AtomicUsize| _ = what.fetch_add(1, Ordering::Relaxed);
@@ -183,23 +183,27 @@ impl Level {
                     Ok(Ok(seat)) => {
                         count(&counted.called);
                         count(&counted.served);
-                        Ok((seat, seat.since().saturating_sub(came)))
+                        Ok((seat, seat.since().saturating_sub(arrived_at)))
                     }
                     _ => {
                         count(&counted.late);
-                        Err(Refusal::TimeOut)
+                        Err(RejectReason::TimeOut)
                     }
                 }
             }
             (arrival, _) => {
-                count(&counted.refused);
-                Err(if matches!(arrival, Arrival::Full) { Refusal::QueueFull } else { Refusal::ConcurrencyLimit })
+                count(&counted.rejected);
+                Err(if matches!(arrival, Arrival::Full) {
+                    RejectReason::QueueFull
+                } else {
+                    RejectReason::ConcurrencyLimit
+                })
             }
         }
     }
 
     /// Releases a seat and returns how long it was held.
-    pub(super) fn stand_up(self: &Arc<Self>, seat: Seat) -> Duration {
+    pub(super) fn release_seat(self: &Arc<Self>, seat: Seat) -> Duration {
         self.with(|queues, now| {
             queues.finish(now, seat);
             now.saturating_sub(seat.since())
@@ -209,25 +213,25 @@ impl Level {
     /// Operates on the queues, and sets a timer if a request is waiting for lingering seats.
     fn with<R>(self: &Arc<Self>, act: impl FnOnce(&mut Queues<WaitHandle>, Duration) -> R) -> R {
         let mut state = self.state.lock();
-        let result = act(&mut state.queues, self.begun.elapsed());
-        let alarm = state.queues.alarm().filter(|_| !state.alarmed);
-        state.alarmed |= alarm.is_some();
+        let result = act(&mut state.queues, self.started.elapsed());
+        let alarm = state.queues.alarm().filter(|_| !state.timer_set);
+        state.timer_set |= alarm.is_some();
         drop(state);
         if let Some(alarm) = alarm {
-            self.runtime.spawn(self.clone().keep_time(alarm));
+            self.runtime.spawn(self.clone().run_timer(alarm));
         }
         result
     }
 
-    async fn keep_time(self: Arc<Self>, mut alarm: Duration) {
+    async fn run_timer(self: Arc<Self>, mut alarm: Duration) {
         loop {
-            sleep_until(self.begun + alarm).await;
+            sleep_until(self.started + alarm).await;
             let mut state = self.state.lock();
-            state.queues.tick(self.begun.elapsed());
+            state.queues.tick(self.started.elapsed());
             match state.queues.alarm() {
                 Some(next) => alarm = next,
                 None => {
-                    state.alarmed = false;
+                    state.timer_set = false;
                     return;
                 }
             }
@@ -243,7 +247,7 @@ impl Drop for Waiting<'_> {
         if !level.with(|queues, now| queues.leave(now, *ticket))
             && let Ok(seat) = seat.try_recv()
         {
-            level.stand_up(seat);
+            level.release_seat(seat);
         }
     }
 }
@@ -263,62 +267,63 @@ mod tests {
         Level::new("l", Rule::Queue(Deck::new(4, 1), 2), seats)
     }
 
-    async fn sit(level: &Arc<Level>, patience: u64) -> Result<Seat, Refusal> {
-        let seat =
-            level.sit(0, ONE, Instant::now() + Duration::from_secs(patience), WaitingRequest::default, || ()).await;
+    async fn acquire_seats(level: &Arc<Level>, timeout: u64) -> Result<Seat, RejectReason> {
+        let seat = level
+            .acquire_seats(0, ONE, Instant::now() + Duration::from_secs(timeout), WaitingRequest::default, || ())
+            .await;
         seat.map(|(seat, _)| seat)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waited_too_long_is_refused() {
+    async fn rejects_after_the_queue_timeout() {
         let level = level(1);
-        let seat = sit(&level, 0).await.unwrap();
-        let begun = Instant::now();
-        assert_eq!(sit(&level, 5).await.unwrap_err(), Refusal::TimeOut);
-        assert_eq!(begun.elapsed().as_secs(), 5);
-        level.stand_up(seat);
+        let seat = acquire_seats(&level, 0).await.unwrap();
+        let started = Instant::now();
+        assert_eq!(acquire_seats(&level, 5).await.unwrap_err(), RejectReason::TimeOut);
+        assert_eq!(started.elapsed().as_secs(), 5);
+        level.release_seat(seat);
         assert!(level.is_idle());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn full_queues_refuse() {
+    async fn full_queues_reject() {
         let level = level(1);
-        let _seat = sit(&level, 0).await.unwrap();
-        let (mut first, mut second) = (pin!(sit(&level, 9)), pin!(sit(&level, 9)));
+        let _seat = acquire_seats(&level, 0).await.unwrap();
+        let (mut first, mut second) = (pin!(acquire_seats(&level, 9)), pin!(acquire_seats(&level, 9)));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
-        assert_eq!(sit(&level, 9).await.unwrap_err(), Refusal::QueueFull);
+        assert_eq!(acquire_seats(&level, 9).await.unwrap_err(), RejectReason::QueueFull);
         let strict = Level::new("s", Rule::Reject, 1);
-        let _seat = sit(&strict, 0).await.unwrap();
-        assert_eq!(sit(&strict, 9).await.unwrap_err(), Refusal::ConcurrencyLimit);
+        let _seat = acquire_seats(&strict, 0).await.unwrap();
+        assert_eq!(acquire_seats(&strict, 9).await.unwrap_err(), RejectReason::ConcurrencyLimit);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_goes_away_leaves_nothing_behind() {
+    async fn cancelled_request_releases_its_slot() {
         let level = level(1);
-        let seat = sit(&level, 0).await.unwrap();
-        let mut gone = Box::pin(sit(&level, 60));
-        let mut given = Box::pin(sit(&level, 60));
-        let mut last = pin!(sit(&level, 60));
+        let seat = acquire_seats(&level, 0).await.unwrap();
+        let mut gone = Box::pin(acquire_seats(&level, 60));
+        let mut given = Box::pin(acquire_seats(&level, 60));
+        let mut last = pin!(acquire_seats(&level, 60));
         assert!(poll!(&mut gone).is_pending() && poll!(&mut given).is_pending());
         // This request stops waiting, so the next one is served.
         drop(gone);
         assert!(poll!(&mut last).is_pending());
-        level.stand_up(seat);
+        level.release_seat(seat);
         // This request was assigned a seat but never received it.
         drop(given);
         let seat = last.await.unwrap();
-        level.stand_up(seat);
+        level.release_seat(seat);
         assert!(level.is_idle());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn seats_that_linger_are_free_in_time() {
+    async fn lingering_seats_are_released_on_time() {
         let level = level(1);
         let cost = Cost { seats: 1, after: 1, lingers: Duration::from_secs(2) };
-        let begun = Instant::now();
-        let (seat, _) = level.sit(0, cost, begun, WaitingRequest::default, || ()).await.unwrap();
-        level.stand_up(seat);
-        sit(&level, 60).await.unwrap();
-        assert!((2.0..2.1).contains(&begun.elapsed().as_secs_f64()), "{:?}", begun.elapsed());
+        let started = Instant::now();
+        let (seat, _) = level.acquire_seats(0, cost, started, WaitingRequest::default, || ()).await.unwrap();
+        level.release_seat(seat);
+        acquire_seats(&level, 60).await.unwrap();
+        assert!((2.0..2.1).contains(&started.elapsed().as_secs_f64()), "{:?}", started.elapsed());
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::borrowing::{Claim, divide};
-use super::debug::Shown;
+use super::borrowing::{Bounds, divide};
+use super::debug::LevelStatus;
 use super::demand::Smoothed;
 use super::level::Level;
 use super::specs::{LevelSpec, Object};
@@ -13,7 +13,7 @@ use super::specs::{LevelSpec, Object};
 pub(super) struct Levels {
     /// The server's seats.
     seats: usize,
-    kept: BTreeMap<String, LevelSeats>,
+    levels: BTreeMap<String, LevelSeats>,
 }
 
 /// A level, and its seats.
@@ -25,7 +25,7 @@ pub(super) struct LevelSeats {
     /// The nominal seats, from its shares.
     pub(super) nominal: usize,
     /// The seats when it lends all that it may, and when it borrows all that it may.
-    least: usize,
+    min_seats: usize,
     most: usize,
     /// The current seats; `None` before the first allocation.
     current: Option<usize>,
@@ -36,69 +36,75 @@ pub(super) struct LevelSeats {
 
 impl Levels {
     pub(super) fn new(seats: usize) -> Self {
-        Self { seats, kept: BTreeMap::new() }
+        Self { seats, levels: BTreeMap::new() }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&LevelSeats> {
-        self.kept.get(name)
+        self.levels.get(name)
     }
 
     /// All levels sorted by name, for the debug endpoints.
-    pub(super) fn shown(&self) -> Vec<Shown> {
-        self.kept.values().map(|kept| Shown { level: kept.level.clone(), leaves: !kept.wanted }).collect()
+    pub(super) fn statuses(&self) -> Vec<LevelStatus> {
+        self.levels
+            .values()
+            .map(|levels| LevelStatus { level: levels.level.clone(), quiescing: !levels.wanted })
+            .collect()
     }
 
     /// Whether any removed levels are still draining.
-    pub(super) fn has_leftovers(&self) -> bool {
-        self.kept.values().any(|kept| !kept.wanted)
+    pub(super) fn has_quiescing(&self) -> bool {
+        self.levels.values().any(|levels| !levels.wanted)
     }
 
     /// Replaces the set of levels.
     pub(super) fn set(&mut self, objects: Vec<Object<LevelSpec>>) {
-        self.kept.values_mut().for_each(|kept| kept.wanted = false);
+        self.levels.values_mut().for_each(|levels| levels.wanted = false);
         for object in objects {
-            match self.kept.get_mut(&object.name) {
-                Some(kept) => (kept.object, kept.wanted) = (object, true),
-                None => _ = self.kept.insert(object.name.clone(), LevelSeats::new(object)),
+            match self.levels.get_mut(&object.name) {
+                Some(levels) => (levels.object, levels.wanted) = (object, true),
+                None => _ = self.levels.insert(object.name.clone(), LevelSeats::new(object)),
             }
         }
-        self.kept.retain(|_, kept| kept.wanted || !kept.level.is_idle());
-        let shares = |kept: &LevelSeats| f64::from(kept.object.spec.shares().nominal_concurrency_shares);
-        let all: f64 = self.kept.values().map(shares).sum();
-        for kept in self.kept.values_mut() {
-            let part = if all > 0.0 { shares(kept) / all } else { 0.0 };
-            kept.share(self.seats, part);
+        self.levels.retain(|_, levels| levels.wanted || !levels.level.is_idle());
+        let shares = |levels: &LevelSeats| f64::from(levels.object.spec.shares().nominal_concurrency_shares);
+        let all: f64 = self.levels.values().map(shares).sum();
+        for levels in self.levels.values_mut() {
+            let part = if all > 0.0 { shares(levels) / all } else { 0.0 };
+            levels.share(self.seats, part);
         }
         self.adjust();
     }
 
     /// Reallocates seats from idle levels to those that can use them.
     pub(super) fn adjust(&mut self) {
-        self.kept.values_mut().for_each(|kept| kept.demand.add(kept.level.demand()));
-        let all: usize = self.kept.values().map(|kept| kept.nominal).sum();
-        let (exempt, limited): (Vec<_>, Vec<_>) = self.kept.values_mut().partition(|kept| kept.object.spec.is_exempt());
+        self.levels.values_mut().for_each(|levels| levels.demand.add(levels.level.demand()));
+        let all: usize = self.levels.values().map(|levels| levels.nominal).sum();
+        let (exempt, limited): (Vec<_>, Vec<_>) =
+            self.levels.values_mut().partition(|levels| levels.object.spec.is_exempt());
         let mut left = all as f64;
-        for kept in exempt {
-            let needed = kept.least.max(kept.demand.most);
+        for levels in exempt {
+            let needed = levels.min_seats.max(levels.demand.most);
             left -= needed as f64;
-            kept.give(needed, needed as f64);
+            levels.give(needed, needed as f64);
         }
-        let claims: Vec<Claim> = limited.iter().map(|kept| kept.claim()).collect();
-        let least: f64 = limited.iter().map(|kept| kept.least as f64).sum();
-        let needed: f64 = claims.iter().map(|claim| claim.least).sum();
+        let claims: Vec<Bounds> = limited.iter().map(|levels| levels.bounds()).collect();
+        let min_seats: f64 = limited.iter().map(|levels| levels.min_seats as f64).sum();
+        let needed: f64 = claims.iter().map(|bounds| bounds.min_seats).sum();
         let divided = if left > needed { divide(all as f64, &claims) } else { None };
         let fair = divided.as_ref().map_or(0.0, |(_, part)| *part);
         metrics::gauge!("apiserver_flowcontrol_seat_fair_frac").set(fair);
-        for (index, (kept, claim)) in limited.into_iter().zip(claims).enumerate() {
-            let own = kept.least as f64;
+        for (index, (levels, bounds)) in limited.into_iter().zip(claims).enumerate() {
+            let own = levels.min_seats as f64;
             let seats = match &divided {
                 Some((seats, _)) => seats[index].round(),
                 // The bounds cannot be satisfied, so keep the current seats.
-                None if left > needed => kept.current.unwrap_or(kept.nominal) as f64,
-                None if left > least => own + ((claim.least - own) * (left - least) / (needed - least)).round(),
+                None if left > needed => levels.current.unwrap_or(levels.nominal) as f64,
+                None if left > min_seats => {
+                    own + ((bounds.min_seats - own) * (left - min_seats) / (needed - min_seats)).round()
+                }
                 None => own,
             };
-            kept.give(seats as usize, claim.target);
+            levels.give(seats as usize, bounds.target);
         }
     }
 }
@@ -112,7 +118,7 @@ impl LevelSeats {
             object,
             wanted: true,
             nominal: 0,
-            least: 0,
+            min_seats: 0,
             most: 0,
             current: None,
             demand: Smoothed::default(),
@@ -125,32 +131,32 @@ impl LevelSeats {
         self.nominal = (server as f64 * part).ceil() as usize;
         let percent = |percent: u32| (self.nominal as f64 * f64::from(percent) / 100.0).round() as usize;
         let lendable = percent(shares.lendable_percent).min(self.nominal);
-        self.least = self.nominal - lendable;
+        self.min_seats = self.nominal - lendable;
         self.most = self.nominal + shares.borrowing_limit_percent.map_or(server, percent);
         self.current.get_or_insert(self.nominal - lendable / 2);
-        self.tell("nominal_limit_seats", self.nominal as f64);
-        self.tell("lower_limit_seats", self.least as f64);
-        self.tell("upper_limit_seats", self.most as f64);
+        self.report_metrics("nominal_limit_seats", self.nominal as f64);
+        self.report_metrics("lower_limit_seats", self.min_seats as f64);
+        self.report_metrics("upper_limit_seats", self.most as f64);
     }
 
     /// A level keeps its recent demand, up to its nominal seats.
-    fn claim(&self) -> Claim {
-        let least = self.least.max(self.nominal.min(self.demand.most)) as f64;
-        Claim { least, most: self.most as f64, target: least.max(self.demand.smoothed) }
+    fn bounds(&self) -> Bounds {
+        let min_seats = self.min_seats.max(self.nominal.min(self.demand.most)) as f64;
+        Bounds { min_seats, most: self.most as f64, target: min_seats.max(self.demand.smoothed) }
     }
 
     fn give(&mut self, seats: usize, target: f64) {
         self.current = Some(seats);
         self.level.configure(self.object.spec.rule(), seats);
-        self.tell("current_limit_seats", seats as f64);
-        self.tell("target_seats", target);
-        self.tell("demand_seats_high_watermark", self.demand.most as f64);
-        self.tell("demand_seats_average", self.demand.mean);
-        self.tell("demand_seats_stdev", self.demand.deviation);
-        self.tell("demand_seats_smoothed", self.demand.smoothed);
+        self.report_metrics("current_limit_seats", seats as f64);
+        self.report_metrics("target_seats", target);
+        self.report_metrics("demand_seats_high_watermark", self.demand.most as f64);
+        self.report_metrics("demand_seats_average", self.demand.mean);
+        self.report_metrics("demand_seats_stdev", self.demand.deviation);
+        self.report_metrics("demand_seats_smoothed", self.demand.smoothed);
     }
 
-    fn tell(&self, what: &str, value: f64) {
+    fn report_metrics(&self, what: &str, value: f64) {
         let name = format!("apiserver_flowcontrol_{what}");
         metrics::gauge!(name, "priority_level" => self.object.name.clone()).set(value);
     }
@@ -184,21 +190,21 @@ mod tests {
     /// Upstream's two scenarios: 24 seats for two levels, of which one could use 24 and the other needs 6. The first
     /// gets 16, because of the other's lending limit or its own borrowing limit.
     #[tokio::test(start_paused = true)]
-    async fn the_busy_borrow_from_the_idle() {
+    async fn busy_levels_borrow_from_idle_ones() {
         for terms in [[(50, 67), (33, 50)], [(50, 33), (67, 50)]] {
             let mut levels = Levels::new(24);
             let [a, b] = terms.map(|(lendable, borrowing)| queuing(lendable, borrowing));
             levels.set(vec![level("a", &a), level("b", &b)]);
-            assert_eq!(levels.kept.values().map(|kept| kept.nominal).collect::<Vec<_>>(), [12, 12]);
+            assert_eq!(levels.levels.values().map(|entry| entry.nominal).collect::<Vec<_>>(), [12, 12]);
             // Requests without a seat wait, which counts as demand too.
-            let mut asking = Vec::new();
+            let mut waiting = Vec::new();
             for (name, requests) in [("a", 24), ("b", 6)] {
-                let level = levels.kept[name].level.clone();
+                let level = levels.levels[name].level.clone();
                 for hash in 0..requests {
                     let level = level.clone();
-                    asking.push(tokio::spawn(async move {
+                    waiting.push(tokio::spawn(async move {
                         let until = Instant::now() + Duration::from_secs(3600);
-                        level.sit(hash, Cost::seats(1), until, WaitingRequest::default, || ()).await.is_ok()
+                        level.acquire_seats(hash, Cost::seats(1), until, WaitingRequest::default, || ()).await.is_ok()
                     }));
                 }
             }
@@ -207,23 +213,24 @@ mod tests {
             levels.adjust();
             advance(Duration::from_secs(10)).await;
             levels.adjust();
-            let current: Vec<_> = levels.kept.values().filter_map(|kept| kept.current).collect();
+            let current: Vec<_> = levels.levels.values().filter_map(|entry| entry.current).collect();
             assert_eq!(current, [16, 8], "{terms:?}");
-            asking.into_iter().for_each(|task| task.abort());
+            waiting.into_iter().for_each(|task| task.abort());
         }
     }
 
     #[tokio::test]
-    async fn a_level_goes_when_its_last_request_is_done() {
+    async fn removed_level_drains_first() {
         let mut levels = Levels::new(24);
         levels.set(vec![level("a", &queuing(0, 0)), level("b", &queuing(0, 0))]);
-        let busy = levels.kept["a"].level.clone();
-        let (seat, _) = busy.sit(0, Cost::seats(1), Instant::now(), WaitingRequest::default, || ()).await.unwrap();
+        let busy = levels.levels["a"].level.clone();
+        let (seat, _) =
+            busy.acquire_seats(0, Cost::seats(1), Instant::now(), WaitingRequest::default, || ()).await.unwrap();
         levels.set(vec![level("b", &queuing(0, 0))]);
-        assert!(levels.has_leftovers() && levels.get("a").is_some());
-        busy.stand_up(seat);
+        assert!(levels.has_quiescing() && levels.get("a").is_some());
+        busy.release_seat(seat);
         levels.set(vec![level("b", &queuing(0, 0))]);
-        assert!(levels.get("a").is_none() && !levels.has_leftovers());
-        assert_eq!(levels.kept["b"].nominal, 24);
+        assert!(levels.get("a").is_none() && !levels.has_quiescing());
+        assert_eq!(levels.levels["b"].nominal, 24);
     }
 }

@@ -33,14 +33,14 @@ use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
 pub(crate) use controller::Controller;
-pub(crate) use debug::Pages;
+pub(crate) use debug::DebugEndpoints;
 pub(crate) use schema::{Schema, Seats};
 pub(crate) use watches::Watching;
 
 use crate::cache::Cache;
 use crate::contract::{Request, RequestInfo, UserInfo};
-use debug::Shown;
-use estimate::Stock;
+use debug::LevelStatus;
+use estimate::StorageStats;
 use queue::Cost;
 use watches::Watches;
 
@@ -53,10 +53,10 @@ pub(crate) struct FlowControl {
 struct Inner {
     /// In matching order.
     schemas: ArcSwap<Vec<Arc<Schema>>>,
-    levels: ArcSwap<Vec<Shown>>,
+    levels: ArcSwap<Vec<LevelStatus>>,
     watches: Arc<Watches>,
     /// Whether the configuration objects have been processed at least once.
-    digested: AtomicBool,
+    configured: AtomicBool,
 }
 
 /// A classified request: its flow and its cost.
@@ -76,14 +76,14 @@ impl FlowControl {
             schemas: ArcSwap::from_pointee(schemas),
             levels: ArcSwap::from_pointee(Vec::new()),
             watches: Arc::default(),
-            digested: false.into(),
+            configured: false.into(),
         };
         Self { inner: Arc::new(inner) }
     }
 
     /// Whether the configuration comes from the objects, as opposed to the initial one.
-    pub(crate) fn is_digested(&self) -> bool {
-        self.inner.digested.load(Ordering::Relaxed)
+    pub(crate) fn is_configured(&self) -> bool {
+        self.inner.configured.load(Ordering::Relaxed)
     }
 
     /// Classifies a request, which may wait no longer than `until`. Returns `None` only if there are no schemas, which
@@ -92,9 +92,9 @@ impl FlowControl {
         let schema = self.schema(user, &request.info)?;
         let cost = estimate::cost(
             request,
-            schema.most_of_one,
-            || stock(cache, &request.info),
-            || self.inner.watches.concerned(&request.info),
+            schema.max_seats,
+            || storage_stats(cache, &request.info),
+            || self.inner.watches.affected(&request.info),
         );
         Some(Flow { schema, cost, until })
     }
@@ -116,14 +116,14 @@ impl FlowControl {
 
 impl Flow {
     /// Waits for the request's seats. The error is the Retry-After in seconds.
-    pub(crate) async fn sit(&self, user: &UserInfo, info: &RequestInfo) -> Result<Seats, i32> {
-        self.schema.clone().sit(user, info, self.cost, self.until).await
+    pub(crate) async fn acquire_seats(&self, user: &UserInfo, info: &RequestInfo) -> Result<Seats, i32> {
+        self.schema.clone().acquire_seats(user, info, self.cost, self.until).await
     }
 }
 
 /// Storage statistics for the requested resource.
-fn stock(cache: &Cache, info: &RequestInfo) -> Option<Stock> {
+fn storage_stats(cache: &Cache, info: &RequestInfo) -> Option<StorageStats> {
     let kind = cache.kinds().by_resource(&info.group, &info.version, &info.resource)?;
     let (snapshot, _) = cache.snapshot(&kind.storage)?;
-    Some(Stock { objects: snapshot.items.len(), bytes: snapshot.items.bytes() })
+    Some(StorageStats { objects: snapshot.items.len(), bytes: snapshot.items.bytes() })
 }

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The assumed duration of a request until the real one is known.
-pub(super) const GUESS: Duration = Duration::from_millis(3);
+pub(super) const ESTIMATED_DURATION: Duration = Duration::from_millis(3);
 
 /// Seats times nanoseconds. Never overflows.
 pub(super) type Work = i128;
 
-/// What a request costs.
+/// The estimated cost of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cost {
     /// Seats while it executes.
@@ -39,7 +39,7 @@ pub(super) struct Waiting<W> {
     pub(super) number: u64,
     pub(super) cost: Cost,
     /// The level's progress when it arrived.
-    pub(super) came: Work,
+    pub(super) arrived_at: Work,
     pub(super) waiter: W,
 }
 
@@ -56,9 +56,9 @@ impl Cost {
         self.seats.max(self.after)
     }
 
-    /// What it adds to the progress of its queue.
+    /// The work that it adds to its queue's virtual time.
     pub(super) fn work(self) -> Work {
-        work(self.seats, GUESS) + work(self.after, self.lingers)
+        work(self.seats, ESTIMATED_DURATION) + work(self.after, self.lingers)
     }
 
     /// The same work, spread over at most `limit` seats.
@@ -92,7 +92,7 @@ impl<W> Queue<W> {
     /// A request cannot start before it arrived, so a queue cannot save up its unused share.
     pub(super) fn bound(&mut self) {
         if let Some(oldest) = self.waiting.front() {
-            self.next = self.next.max(oldest.came);
+            self.next = self.next.max(oldest.arrived_at);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::deck::Deck;
 use super::demand::{Demand, Period};
-use super::queue::{Cost, GUESS, Queue, Waiting, Work, signed, work};
+use super::queue::{Cost, ESTIMATED_DURATION, Queue, Waiting, Work, signed, work};
 
 /// How requests that cannot be dispatched immediately are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub(super) enum Arrival {
     /// It was queued, and may already have left the queue.
     Waits(Ticket),
     /// There is no seat, and no queue.
-    Refused,
+    Rejected,
     /// There is no seat, and its queue is full.
     Full,
 }
@@ -141,7 +141,7 @@ impl<W: Waiter> Queues<W> {
         self.pass(now);
         let Rule::Queue(deck, length) = self.rule else {
             if !self.fits(cost) {
-                return Arrival::Refused;
+                return Arrival::Rejected;
             }
             return Arrival::Seated(self.seat(None, cost));
         };
@@ -149,14 +149,14 @@ impl<W: Waiter> Queues<W> {
         if self.taken >= self.limit && self.queues[index].waiting.len() >= length {
             return Arrival::Full;
         }
-        let came = self.progress;
+        let arrived_at = self.progress;
         if !self.queues[index].is_busy() {
-            self.queues[index].next = came;
+            self.queues[index].next = arrived_at;
         }
         if self.waiting == 0 && self.taken < self.limit && self.fits(cost) {
             // The request passes through its queue without waiting.
             let queue = &mut self.queues[index];
-            queue.next = queue.next.max(came);
+            queue.next = queue.next.max(arrived_at);
             self.last = index;
             return Arrival::Seated(self.begin(index, cost.within(self.limit)));
         }
@@ -166,7 +166,7 @@ impl<W: Waiter> Queues<W> {
         self.wanted += cost.most();
         self.change(index, |queue| {
             queue.load += cost.work();
-            queue.waiting.push_back(Waiting { number, cost, came, waiter: waiter() });
+            queue.waiting.push_back(Waiting { number, cost, arrived_at, waiter: waiter() });
             queue.bound();
         });
         self.note();
@@ -199,7 +199,7 @@ impl<W: Waiter> Queues<W> {
             self.change(index, |queue| {
                 queue.running -= 1;
                 queue.seats -= cost.most();
-                queue.next += work(cost.seats, took) - work(cost.seats, GUESS);
+                queue.next += work(cost.seats, took) - work(cost.seats, ESTIMATED_DURATION);
                 queue.bound();
             });
         }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 /// The maximum Retry-After, in seconds.
-const LONGEST: i32 = 32;
+const MAX_RETRY_AFTER: i32 = 32;
 
 /// Computes a priority level's Retry-After for rejected requests.
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ pub(super) struct Retry {
 #[derive(Debug)]
 struct RecentRejections {
     /// Rejection counts per second.
-    refused: VecDeque<(i64, i32)>,
+    rejected: VecDeque<(i64, i32)>,
     pause: i32,
     /// When the delay was last increased.
     raised: i64,
@@ -24,7 +24,7 @@ struct RecentRejections {
 
 impl Default for RecentRejections {
     fn default() -> Self {
-        Self { refused: VecDeque::new(), pause: 1, raised: i64::MIN / 2 }
+        Self { rejected: VecDeque::new(), pause: 1, raised: i64::MIN / 2 }
     }
 }
 
@@ -32,16 +32,16 @@ impl Default for RecentRejections {
 
 impl Retry {
     /// Records a rejection in this second (on any clock) and returns the Retry-After in seconds.
-    pub(super) fn refused(&self, now: i64) -> i32 {
-        let mut lately = self.state.lock();
-        match lately.refused.back_mut() {
+    pub(super) fn rejected(&self, now: i64) -> i32 {
+        let mut recent = self.state.lock();
+        match recent.rejected.back_mut() {
             Some((second, count)) if *second == now => *count += 1,
             _ => {
-                lately.begin(now);
-                lately.refused.push_back((now, 1));
+                recent.begin(now);
+                recent.rejected.push_back((now, 1));
             }
         }
-        lately.pause
+        recent.pause
     }
 }
 
@@ -49,16 +49,16 @@ impl RecentRejections {
     /// Examines the preceding seconds, as many as the delay. Doubles the delay if many requests were rejected, and
     /// shortens it by one second if few were.
     fn begin(&mut self, now: i64) {
-        while self.refused.front().is_some_and(|(second, _)| now - second > i64::from(LONGEST)) {
-            self.refused.pop_front();
+        while self.rejected.front().is_some_and(|(second, _)| now - second > i64::from(MAX_RETRY_AFTER)) {
+            self.rejected.pop_front();
         }
         let pause = i64::from(self.pause);
-        let refused: i32 =
-            self.refused.iter().filter(|(second, _)| now - second <= pause).map(|(_, count)| count).sum();
-        if now - self.raised >= pause && refused >= 3 * self.pause {
-            self.pause = (self.pause * 2).min(LONGEST);
+        let rejected: i32 =
+            self.rejected.iter().filter(|(second, _)| now - second <= pause).map(|(_, count)| count).sum();
+        if now - self.raised >= pause && rejected >= 3 * self.pause {
+            self.pause = (self.pause * 2).min(MAX_RETRY_AFTER);
             self.raised = now;
-        } else if refused < self.pause && self.pause > 1 {
+        } else if rejected < self.pause && self.pause > 1 {
             self.pause -= 1;
         }
     }
@@ -70,7 +70,7 @@ mod tests {
 
     /// Upstream's table: seconds, rejections in each, and the resulting Retry-After.
     #[test]
-    fn an_onslaught_is_told_to_stay_away_longer() {
+    fn retry_after_grows_under_overload() {
         let retry = Retry::default();
         let steps = [
             (0, 5, 1),
@@ -85,9 +85,9 @@ mod tests {
             (21, 14, 5),
             (22, 1, 10),
         ];
-        for (second, refused, told) in steps {
-            let last = (0..refused).map(|_| retry.refused(second)).last();
-            assert_eq!(last, Some(told), "in second {second}");
+        for (second, rejected, reported) in steps {
+            let last = (0..rejected).map(|_| retry.rejected(second)).last();
+            assert_eq!(last, Some(reported), "in second {second}");
         }
     }
 }

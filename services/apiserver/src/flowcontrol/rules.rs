@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_name_verbs_and_places() {
+    fn rules_match_verbs_resources_and_paths() {
         let rule = rule(&json!({"kind": "User", "user": {"name": "*"}}));
         let matches = |method, path| rule.matches(&UserInfo::default(), &RequestInfo::parse(method, path, false, None));
         for path in [

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use metrics::{Counter, Gauge, Histogram};
 use tokio::time::Instant;
 
-use super::level::{Level, Refusal, WaitingRequest};
+use super::level::{Level, RejectReason, WaitingRequest};
 use super::queue::Cost;
 use super::queues::Seat;
 use super::rules::Rule;
@@ -26,10 +26,10 @@ pub(crate) struct Schema {
     pub(super) method: Option<Method>,
     pub(super) exempt: bool,
     /// The maximum seats per request; `None` if the level sets no limit.
-    pub(super) most_of_one: Option<usize>,
+    pub(super) max_seats: Option<usize>,
     pub(super) level: Arc<Level>,
     pub(super) hasher: RandomState,
-    pub(super) figures: SchemaMetrics,
+    pub(super) metrics: SchemaMetrics,
 }
 
 /// The request metrics of a schema. Duration metrics appear only after their first observation.
@@ -55,7 +55,7 @@ pub(crate) struct Seats {
 
 /// Counts a waiting request in the metrics.
 struct Queued<'f> {
-    figures: &'f SchemaMetrics,
+    metrics: &'f SchemaMetrics,
     seats: f64,
 }
 
@@ -68,7 +68,7 @@ impl Schema {
     }
 
     /// Waits for a request's seats. The error is the Retry-After in seconds.
-    pub(super) async fn sit(
+    pub(super) async fn acquire_seats(
         self: Arc<Self>,
         user: &UserInfo,
         info: &RequestInfo,
@@ -82,21 +82,21 @@ impl Schema {
         };
         // The hasher is seeded per process, so clients cannot predict which names share queues.
         let hash = if self.exempt { 0 } else { self.hasher.hash_one((&*self.name, flow)) };
-        let asked = || WaitingRequest {
+        let request = || WaitingRequest {
             schema: self.name.clone(),
             flow: flow.to_owned(),
             user: user.name.clone(),
             info: info.clone(),
-            came: Timestamp::now(),
+            arrived_at: Timestamp::now(),
         };
-        match self.level.sit(hash, cost, until, asked, || self.figures.queue(cost)).await {
+        match self.level.acquire_seats(hash, cost, until, request, || self.metrics.queue(cost)).await {
             Ok((seat, waited)) => {
-                self.figures.begin(seat, (!self.exempt).then_some(waited));
+                self.metrics.begin(seat, (!self.exempt).then_some(waited));
                 Ok(Seats { schema: self, seat, watch: info.verb == "watch" })
             }
-            Err(refusal) => {
-                self.figures.refuse(refusal);
-                Err(self.level.refused())
+            Err(rejection) => {
+                self.metrics.reject(rejection);
+                Err(self.level.rejected())
             }
         }
     }
@@ -135,7 +135,7 @@ impl SchemaMetrics {
         let seats = cost.most() as f64;
         self.waiting.increment(1.0);
         self.wanted.increment(seats);
-        Queued { figures: self, seats }
+        Queued { metrics: self, seats }
     }
 
     /// Records a dispatch. `waited` is `None` for requests that are never queued.
@@ -159,16 +159,16 @@ impl SchemaMetrics {
         histogram.get_or_init(make).record(ran.as_secs_f64());
     }
 
-    fn refuse(&self, refusal: Refusal) {
-        let labels = self.labels("reason", refusal.reason());
+    fn reject(&self, rejection: RejectReason) {
+        let labels = self.labels("reason", rejection.reason());
         metrics::counter!("apiserver_flowcontrol_rejected_requests_total", &labels).increment(1);
     }
 }
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        self.figures.waiting.decrement(1.0);
-        self.figures.wanted.decrement(self.seats);
+        self.metrics.waiting.decrement(1.0);
+        self.metrics.wanted.decrement(self.seats);
     }
 }
 
@@ -176,7 +176,7 @@ impl Drop for Queued<'_> {
 
 impl Drop for Seats {
     fn drop(&mut self) {
-        let ran = self.schema.level.stand_up(self.seat);
-        self.schema.figures.end(self.seat, self.watch, ran);
+        let ran = self.schema.level.release_seat(self.seat);
+        self.schema.metrics.end(self.seat, self.watch, ran);
     }
 }

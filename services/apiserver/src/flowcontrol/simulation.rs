@@ -21,7 +21,7 @@ struct Client {
     cost: Cost,
     runs: Duration,
     /// The time from the start of one call to the next.
-    rhythm: Duration,
+    interval: Duration,
     /// Half of the threads start halfway through and make half as many calls.
     split: bool,
 }
@@ -58,13 +58,13 @@ struct Scenario {
     seated: Rc<RefCell<Vec<(Call, Seat)>>>,
     /// When each client's requests started executing.
     began: Vec<Vec<Duration>>,
-    refused: usize,
+    rejected: usize,
 }
 
 impl Client {
     fn new(hash: u64, threads: usize, calls: usize, thinks: Duration) -> Self {
         let cost = Cost { seats: 1, after: 1, lingers: Duration::ZERO };
-        Self { hash, threads, calls, cost, runs: SECOND, rhythm: SECOND + thinks, split: false }
+        Self { hash, threads, calls, cost, runs: SECOND, interval: SECOND + thinks, split: false }
     }
 
     fn seats(self, seats: usize) -> Self {
@@ -74,7 +74,7 @@ impl Client {
     /// The seats its threads would use if they never waited.
     fn demand(&self, whole: bool) -> f64 {
         let threads = if self.split && !whole { self.threads / 2 } else { self.threads };
-        (threads * self.cost.seats) as f64 * self.runs.as_secs_f64() / self.rhythm.as_secs_f64()
+        (threads * self.cost.seats) as f64 * self.runs.as_secs_f64() / self.interval.as_secs_f64()
     }
 }
 
@@ -87,7 +87,7 @@ impl Scenario {
             scheduled: 0,
             seated: Rc::default(),
             began: vec![Vec::new(); clients.len()],
-            refused: 0,
+            rejected: 0,
         };
         for (client, what) in clients.iter().enumerate() {
             for thread in 0..what.threads {
@@ -119,16 +119,16 @@ impl Scenario {
                 match self.queues.arrive(now, hash, cost, || Caller { call, seated }) {
                     Arrival::Seated(seat) => self.seated.borrow_mut().push((call, seat)),
                     Arrival::Waits(_) => {}
-                    Arrival::Refused | Arrival::Full => self.refused += 1,
+                    Arrival::Rejected | Arrival::Full => self.rejected += 1,
                 }
             }
             Event::Done(seat) => self.queues.finish(now, seat),
             Event::Tick => self.queues.tick(now),
         }
         for (Call { client, left }, seat) in self.seated.take() {
-            let Client { runs, rhythm, .. } = self.clients[client];
+            let Client { runs, interval, .. } = self.clients[client];
             self.began[client].push(now);
-            self.at(now + rhythm, Event::Call(Call { client, left: left - 1 }));
+            self.at(now + interval, Event::Call(Call { client, left: left - 1 }));
             self.at(now + runs, Event::Done(seat));
         }
         if let Some(alarm) = self.queues.alarm() {
@@ -138,9 +138,9 @@ impl Scenario {
 
     /// The seats that each client had on average between two times.
     fn averages(&self, from: Duration, to: Duration) -> Vec<f64> {
-        let had = |(client, began): (&Client, &Vec<Duration>)| {
-            let within = |began: &Duration| (*began + client.runs).min(to).saturating_sub((*began).max(from));
-            let time: Duration = began.iter().map(within).sum();
+        let had = |(client, started): (&Client, &Vec<Duration>)| {
+            let within = |started: &Duration| (*started + client.runs).min(to).saturating_sub((*started).max(from));
+            let time: Duration = started.iter().map(within).sum();
             client.cost.seats as f64 * time.as_secs_f64() / (to - from).as_secs_f64()
         };
         self.clients.iter().zip(&self.began).map(had).collect()
@@ -169,7 +169,7 @@ fn queue(queues: usize, length: usize, hand: usize) -> Rule {
 }
 
 #[test]
-fn everybody_gets_what_is_fair() {
+fn allocation_is_max_min_fair() {
     let almost = SECOND - NANOSECOND;
     let (a, b) = (1001001001, 2002002002);
     let wide = |hash| Client::new(hash, 15, 21, almost).seats(2);
@@ -236,7 +236,7 @@ fn everybody_gets_what_is_fair() {
         let demands: Vec<f64> = clients.iter().map(|client| client.demand(true)).collect();
         let (got, expected) = (scenario.averages(Duration::ZERO, until), fair(&demands, limit as f64));
         assert!(is_close(&got, &expected, margin), "{name}: {got:?}, not {expected:?}");
-        assert_eq!(scenario.refused, 0, "{name}");
+        assert_eq!(scenario.rejected, 0, "{name}");
     }
 }
 
@@ -270,8 +270,8 @@ fn seats_are_free_only_when_a_request_stops_lingering() {
 
 /// A queue that left its share unused gets no more than the others later.
 #[test]
-fn nobody_saves_up() {
-    let client = Client { rhythm: SECOND - NANOSECOND, ..Client::new(1001001001, 2, 40, Duration::ZERO) };
+fn idle_queues_accumulate_no_credit() {
+    let client = Client { interval: SECOND - NANOSECOND, ..Client::new(1001001001, 2, 40, Duration::ZERO) };
     let clients = [client, Client { hash: 2002002002, split: true, ..client }];
     let until = SECOND * 40;
     let scenario = Scenario::run(queue(9, 6, 1), 3, &clients, until);
@@ -284,12 +284,12 @@ fn nobody_saves_up() {
 }
 
 #[test]
-fn without_queues_some_are_refused() {
+fn without_queues_excess_is_rejected() {
     let clients = [
         Client::new(1001001001, 6, 10, Duration::from_millis(57)),
         Client::new(2002002002, 4, 15, Duration::from_millis(750)),
     ];
-    assert!(Scenario::run(Rule::Reject, 4, &clients, SECOND * 13).refused > 0);
+    assert!(Scenario::run(Rule::Reject, 4, &clients, SECOND * 13).rejected > 0);
     let exempt = Scenario::run(Rule::Exempt, 0, &clients, SECOND * 13);
-    assert_eq!((exempt.refused, exempt.began[0].len(), exempt.began[1].len()), (0, 60, 60));
+    assert_eq!((exempt.rejected, exempt.began[0].len(), exempt.began[1].len()), (0, 60, 60));
 }

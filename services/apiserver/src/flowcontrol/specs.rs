@@ -11,7 +11,7 @@ use super::rules;
 use crate::contract::Stored;
 
 /// The largest fraction of a level's seats that one request may take.
-const PART_OF_ONE: f64 = 0.15;
+const MAX_SEAT_FRACTION: f64 = 0.15;
 
 /// The relevant fields of a priority level or flow schema object.
 #[derive(Debug, Clone)]
@@ -136,9 +136,9 @@ impl LevelSpec {
     }
 
     /// The maximum seats per request in a level with `seats` seats; `None` if it has no queues.
-    pub(super) fn most_of_one(&self, seats: usize) -> Option<usize> {
+    pub(super) fn max_seats(&self, seats: usize) -> Option<usize> {
         let queuing = self.limited.as_ref()?.limit_response.queuing?;
-        let part = (seats as f64 * PART_OF_ONE).ceil() as usize;
+        let part = (seats as f64 * MAX_SEAT_FRACTION).ceil() as usize;
         Some(part.min(seats / queuing.hand_size.max(1)).max(1))
     }
 }
@@ -151,8 +151,8 @@ mod tests {
 
     /// Upstream's table: seats, hand size, maximum seats per request.
     #[test]
-    fn one_request_takes_a_part_of_its_level() {
-        for (seats, hand, most) in [
+    fn seats_per_request_are_capped() {
+        for (seats, hand, max) in [
             (5, 6, 1),
             (10, 6, 1),
             (15, 6, 2),
@@ -168,7 +168,7 @@ mod tests {
                 "limited": {"nominalConcurrencyShares": 7, "limitResponse": {"type": "Queue", "queuing": {"handSize": hand}}},
             });
             let spec: LevelSpec = serde_json::from_value(spec).unwrap();
-            assert_eq!(spec.most_of_one(seats), Some(most), "{seats} seats, a hand of {hand}");
+            assert_eq!(spec.max_seats(seats), Some(max), "{seats} seats, a hand of {hand}");
             assert_eq!(spec.shares().nominal_concurrency_shares, 7);
         }
     }

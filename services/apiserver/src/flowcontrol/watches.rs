@@ -39,7 +39,7 @@ impl Watches {
     }
 
     /// How many watches a write may notify: cluster-wide ones, and those of its namespace and its object.
-    pub(super) fn concerned(&self, info: &RequestInfo) -> usize {
+    pub(super) fn affected(&self, info: &RequestInfo) -> usize {
         let mut hashes = [Some(self.hash(info, "", "")), None, None];
         if !info.namespace.is_empty() {
             hashes[1] = Some(self.hash(info, &info.namespace, ""));
@@ -85,7 +85,7 @@ mod tests {
 
     /// Upstream's table.
     #[test]
-    fn a_write_concerns_those_who_watch_its_object() {
+    fn counts_watchers_affected_by_a_write() {
         let watches = Arc::new(Watches::default());
         let begin = |path, selector| watches.begin(&watch(path, selector));
         let held = [
@@ -98,7 +98,7 @@ mod tests {
         ];
         assert!(held.iter().all(Option::is_some));
         assert!(begin("/api/v1/pods", "spec.nodeName=n").is_none());
-        let concerned = |method, path| watches.concerned(&RequestInfo::parse(method, path, false, None));
+        let concerned = |method, path| watches.affected(&RequestInfo::parse(method, path, false, None));
         for (method, path, expected) in [
             ("POST", "/api/v1/namespaces/foo/pods", 2),
             ("PUT", "/api/v1/namespaces/foo/pods/mypod", 3),

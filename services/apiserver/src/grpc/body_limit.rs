@@ -42,7 +42,7 @@ where
             let frame = frame?;
             read = read.saturating_add(frame.data_ref().map_or(0, Bytes::len));
             if let Some(authenticate) = authenticate.take_if(|_| read > MAX_UNAUTHENTICATED) {
-                authenticate().await.map_err(|status| convert::refusal(&status))?;
+                authenticate().await.map_err(|status| convert::rejection(&status))?;
             }
             yield frame;
         }
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_an_authenticated_caller_may_send_much() {
+    async fn limits_unauthenticated_body_size() {
         use tonic::Code::{Ok as Read, Unauthenticated};
         let rejected = || Err(Status::unauthorized("Unauthorized"));
         assert_eq!(read(2, rejected()).await, [Read, Read]);

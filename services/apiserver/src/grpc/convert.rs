@@ -14,7 +14,7 @@ use trireme_service::tls::ConnectInfo;
 use trireme_telemetry::{Hop, TraceParent};
 
 use crate::contract::{Credentials, Request, RequestInfo, Stored};
-use crate::pipeline::{Engine, ObjectBody, answer};
+use crate::pipeline::{Engine, ObjectBody, response_object};
 use crate::storage::causes;
 
 /// The attributes of a call that are not in its message.
@@ -133,7 +133,7 @@ fn query(options: &Value) -> Vec<(String, String)> {
 /// Builds the wire form of an object, cached or converted. gRPC clients do not need managed fields.
 pub(super) fn item(kind: &Kind, stored: &Arc<Stored>, metadata_only: bool) -> api::Item {
     api::Item {
-        object: match answer(kind, stored.clone()) {
+        object: match response_object(kind, stored.clone()) {
             ObjectBody::Stored(stored) if metadata_only => stored.encode_metadata(),
             body => body.encode_unmanaged(),
         },
@@ -145,7 +145,7 @@ pub(super) fn item(kind: &Kind, stored: &Arc<Stored>, metadata_only: bool) -> ap
 /// A version's cause, as it is sent to watchers.
 pub(super) fn cause(stored: &Stored) -> Option<api::Cause> {
     let cause = stored.cause.as_deref()?.over(Hop::Watch);
-    (!cause.is_empty()).then(|| causes::to_door(&cause))
+    (!cause.is_empty()).then(|| causes::to_grpc(&cause))
 }
 
 /// The body, revision and cause of a response object.
@@ -157,7 +157,7 @@ pub(super) fn object(body: &ObjectBody) -> (Bytes, i64, Option<api::Cause>) {
 }
 
 /// Builds a gRPC error with the Kubernetes Status in its details.
-pub(super) fn refusal(status: &Status) -> tonic::Status {
+pub(super) fn rejection(status: &Status) -> tonic::Status {
     let code = match status.code {
         400 | 415 | 422 => Code::InvalidArgument,
         401 => Code::Unauthenticated,
@@ -194,11 +194,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_carries_the_status() {
+    fn error_carries_the_status() {
         let status = Status::bad_request("no\nway");
-        let refused = refusal(&status);
-        assert_eq!(refused.code(), Code::InvalidArgument);
-        assert_eq!(refused.message(), "no way");
-        assert_eq!(serde_json::from_slice::<Status>(refused.details()).unwrap(), status);
+        let rejected = rejection(&status);
+        assert_eq!(rejected.code(), Code::InvalidArgument);
+        assert_eq!(rejected.message(), "no way");
+        assert_eq!(serde_json::from_slice::<Status>(rejected.details()).unwrap(), status);
     }
 }

@@ -7,7 +7,7 @@ use tokio::task::{self, JoinSet};
 use trireme_machinery::status::Status;
 
 /// The maximum number of queued progress requests.
-const QUESTIONS: usize = 16;
+const MAX_PROGRESS_REQUESTS: usize = 16;
 
 /// Runs each selection as a task. The tasks end when this is dropped.
 pub(super) struct Selections {
@@ -20,15 +20,15 @@ pub(super) struct Selections {
 struct Selection {
     task: task::Id,
     /// Dropped to close the selection.
-    questions: Option<mpsc::Sender<()>>,
+    progress_requests: Option<mpsc::Sender<()>>,
     /// Ready once it has sent its last event.
     ended: oneshot::Receiver<()>,
 }
 
 impl Selections {
-    /// Creates an empty set that allows at most `most` concurrent selections.
-    pub(super) fn new(most: usize) -> Self {
-        Self { newest: HashMap::new(), running: JoinSet::new(), most }
+    /// Creates an empty set that allows at most `max` concurrent selections.
+    pub(super) fn new(max: usize) -> Self {
+        Self { newest: HashMap::new(), running: JoinSet::new(), most: max }
     }
 
     /// Starts `work`, which receives the progress requests and ends when their channel closes. An existing selection
@@ -43,7 +43,7 @@ impl Selections {
             return Err(Status::too_many_requests(format!("a stream may have {} selections at most", self.most), 1));
         }
         let before = self.newest.remove(&id);
-        let ((questions, inbox), (end, ended)) = (mpsc::channel(QUESTIONS), oneshot::channel());
+        let ((progress_requests, inbox), (end, ended)) = (mpsc::channel(MAX_PROGRESS_REQUESTS), oneshot::channel());
         // Boxed, because the task would otherwise reserve space for it twice.
         let work = Box::pin(work(inbox));
         let task = self.running.spawn(async move {
@@ -54,21 +54,21 @@ impl Selections {
             drop(end);
             id
         });
-        self.newest.insert(id, Selection { task: task.id(), questions: Some(questions), ended });
+        self.newest.insert(id, Selection { task: task.id(), progress_requests: Some(progress_requests), ended });
         Ok(())
     }
 
     /// Closes a selection.
     pub(super) fn close(&mut self, id: u64) {
         if let Some(selection) = self.newest.get_mut(&id) {
-            selection.questions = None;
+            selection.progress_requests = None;
         }
     }
 
     /// Requests progress from a selection.
-    pub(super) async fn ask(&self, id: u64) {
-        if let Some(Selection { questions: Some(questions), .. }) = self.newest.get(&id) {
-            let _ = questions.send(()).await;
+    pub(super) async fn request_progress(&self, id: u64) {
+        if let Some(Selection { progress_requests: Some(progress_requests), .. }) = self.newest.get(&id) {
+            let _ = progress_requests.send(()).await;
         }
     }
 
@@ -88,12 +88,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_id_is_taken_over_in_order_and_places_are_counted() {
-        let (log, mut said) = mpsc::unbounded_channel();
+    async fn reuses_ids_in_order_and_limits_selections() {
+        let (log, mut message) = mpsc::unbounded_channel();
         let work = |name: &'static str| {
             let log = log.clone();
-            move |mut questions: mpsc::Receiver<()>| async move {
-                while questions.recv().await.is_some() {
+            move |mut progress_requests: mpsc::Receiver<()>| async move {
+                while progress_requests.recv().await.is_some() {
                     log.send((name, "progress")).unwrap();
                 }
                 task::yield_now().await;
@@ -104,11 +104,11 @@ mod tests {
         selections.open(1, work("old")).unwrap();
         selections.open(1, work("new")).unwrap();
         assert_eq!(selections.open(2, work("other")).unwrap_err().code, 429);
-        selections.ask(1).await;
-        assert_eq!([said.recv().await, said.recv().await], [Some(("old", "closed")), Some(("new", "progress"))]);
+        selections.request_progress(1).await;
+        assert_eq!([message.recv().await, message.recv().await], [Some(("old", "closed")), Some(("new", "progress"))]);
         // The old selection frees its slot when it ends, without affecting the new one.
         selections.open(2, work("other")).unwrap();
-        selections.ask(1).await;
-        assert_eq!(said.recv().await, Some(("new", "progress")));
+        selections.request_progress(1).await;
+        assert_eq!(message.recv().await, Some(("new", "progress")));
     }
 }

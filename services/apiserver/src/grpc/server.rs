@@ -24,7 +24,7 @@ use trireme_service::tls;
 use super::convert::{self, Caller};
 use super::{body_limit, watch};
 use crate::contract::Body;
-use crate::pipeline::{Answer, Engine, ListAnswer, PANICKED, Served};
+use crate::pipeline::{ApiResponse, Engine, ListResponse, PANICKED, Served};
 
 /// The maximum size of a client's message: a body and its options.
 const MAX_REQUEST: usize = 4 << 20;
@@ -36,10 +36,10 @@ const MAX_METADATA: u32 = 128 << 10;
 const CHUNK: usize = 512 << 10;
 /// The minimum age at which a connection is closed; the maximum is 1.5 times this. Reconnecting spreads clients over
 /// API servers.
-const LIFE: Duration = Duration::from_secs(3600);
+const MIN_CONNECTION_AGE: Duration = Duration::from_secs(3600);
 /// The number of distinct connection lifetimes, so that clients that connected together (as after a server restart) do
 /// not disconnect together.
-const LIVES: usize = 8;
+const CONNECTION_AGES: usize = 8;
 
 /// The gRPC listener.
 pub(crate) struct Listener {
@@ -66,8 +66,8 @@ impl Listener {
     /// Serves until `shutdown`.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), tonic::transport::Error> {
         let mut incoming = tls::incoming(self.listener, Some(self.tls));
-        let (listeners, inboxes): (Vec<_>, Vec<_>) = (0..LIVES).map(|_| mpsc::channel(1)).unzip();
-        let servers = lives().into_iter().zip(inboxes).map(|(life, inbox)| {
+        let (listeners, inboxes): (Vec<_>, Vec<_>) = (0..CONNECTION_AGES).map(|_| mpsc::channel(1)).unzip();
+        let servers = connection_ages().into_iter().zip(inboxes).map(|(max_age, inbox)| {
             let service = ResourcesServer::new(Service { engine: self.engine.clone(), shutdown: shutdown.clone() })
                 .max_decoding_message_size(MAX_REQUEST)
                 .max_encoding_message_size(usize::MAX);
@@ -77,7 +77,7 @@ impl Listener {
                 .http2_max_header_list_size(MAX_METADATA)
                 .http2_keepalive_interval(Some(Duration::from_secs(10)))
                 .http2_keepalive_timeout(Some(Duration::from_secs(10)))
-                .max_connection_age(life)
+                .max_connection_age(max_age)
                 .max_connection_age_grace(Duration::from_secs(60))
                 .initial_stream_window_size(1 << 20)
                 .initial_connection_window_size(4 << 20)
@@ -86,10 +86,10 @@ impl Listener {
                 .serve_with_incoming_shutdown(ReceiverStream::new(inbox), shutdown.clone().cancelled_owned())
         });
         let spread = async {
-            for door in listeners.iter().cycle() {
+            for listener in listeners.iter().cycle() {
                 let Some(connection) = incoming.next().await else { break };
                 // A server that has stopped accepts no more connections.
-                let _ = door.send(connection).await;
+                let _ = listener.send(connection).await;
             }
             // The servers stop by themselves.
             std::future::pending::<()>().await;
@@ -102,9 +102,11 @@ impl Listener {
 }
 
 /// Returns distinct connection lifetimes, one from each part of the range.
-fn lives() -> Vec<Duration> {
-    let part = 0.5 / LIVES as f64;
-    (0..LIVES).map(|n| LIFE.mul_f64(1.0 + part * (n as f64 + rand::rng().random_range(0.0..1.0)))).collect()
+fn connection_ages() -> Vec<Duration> {
+    let part = 0.5 / CONNECTION_AGES as f64;
+    (0..CONNECTION_AGES)
+        .map(|n| MIN_CONNECTION_AGE.mul_f64(1.0 + part * (n as f64 + rand::rng().random_range(0.0..1.0))))
+        .collect()
 }
 
 // === impl Service ===
@@ -116,36 +118,36 @@ impl Resources for Service {
     async fn r#do(&self, call: Request<api::Request>) -> Reply<api::Answer> {
         let caller = Caller::of(call.metadata(), call.extensions(), &self.engine);
         let Served { context, outcome } = self.serve(&caller, call.into_inner()).await?;
-        let mut answer = api::Answer { warnings: context.warnings(), code: 200, ..api::Answer::default() };
-        match outcome.map_err(|refusal| convert::refusal(&refusal))? {
-            Answer::Object(object) => {
-                (answer.body, answer.revision, answer.cause) = convert::object(&object.object);
-                answer.revision = answer.revision.max(context.written());
-                answer.code = u32::from(object.code);
+        let mut response = api::Answer { warnings: context.warnings(), code: 200, ..api::Answer::default() };
+        match outcome.map_err(|rejection| convert::rejection(&rejection))? {
+            ApiResponse::Object(object) => {
+                (response.body, response.revision, response.cause) = convert::object(&object.object);
+                response.revision = response.revision.max(context.written());
+                response.code = u32::from(object.code);
             }
-            Answer::Status(status) => {
-                answer.body = serde_json::to_vec(&*status).unwrap_or_default().into();
-                answer.revision = context.written();
+            ApiResponse::Status(status) => {
+                response.body = serde_json::to_vec(&*status).unwrap_or_default().into();
+                response.revision = context.written();
             }
-            Answer::List(list) => {
-                answer.revision = list.revision.max(context.written());
+            ApiResponse::List(list) => {
+                response.revision = list.revision.max(context.written());
                 let body = serde_json::json!({
                     "kind": list.kind.list_kind,
                     "apiVersion": list.kind.api_version(),
                     "metadata": {"resourceVersion": list.revision.to_string()},
                     "items": [],
                 });
-                answer.body = body.to_string().into();
+                response.body = body.to_string().into();
             }
-            Answer::Raw(raw) => {
-                answer.code = u32::from(raw.code);
+            ApiResponse::Raw(raw) => {
+                response.code = u32::from(raw.code);
                 if let Body::Full(body) = raw.body {
-                    answer.body = body;
+                    response.body = body;
                 }
             }
-            Answer::Watch(_) => return Err(tonic::Status::invalid_argument("a watch goes through Watch")),
+            ApiResponse::Watch(_) => return Err(tonic::Status::invalid_argument("watches must use the Watch method")),
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     type ListStream = Pin<Box<dyn Stream<Item = Result<api::ListChunk, tonic::Status>> + Send>>;
@@ -155,8 +157,8 @@ impl Resources for Service {
         let mut message = call.into_inner();
         message.verb = "list".to_owned();
         let metadata_only = message.metadata_only;
-        match self.serve(&caller, message).await?.outcome.map_err(|refusal| convert::refusal(&refusal))? {
-            Answer::List(list) => {
+        match self.serve(&caller, message).await?.outcome.map_err(|rejection| convert::rejection(&rejection))? {
+            ApiResponse::List(list) => {
                 let (sender, chunks) = mpsc::channel(2);
                 tokio::spawn(send_list(*list, metadata_only, sender));
                 Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
@@ -178,15 +180,15 @@ impl Resources for Service {
 
 impl Service {
     async fn serve(&self, caller: &Caller, message: api::Request) -> Result<Served, tonic::Status> {
-        let request = caller.request(message).map_err(|refusal| convert::refusal(&refusal))?;
+        let request = caller.request(message).map_err(|rejection| convert::rejection(&rejection))?;
         let served = AssertUnwindSafe(self.engine.serve(&request)).catch_unwind().await;
         // The panic's own message is in the log.
-        served.map_err(|_| convert::refusal(&Status::internal(PANICKED)))
+        served.map_err(|_| convert::rejection(&Status::internal(PANICKED)))
     }
 }
 
 /// Sends a list in chunks. The first carries the revision, and the last is marked as such.
-async fn send_list(list: ListAnswer, metadata_only: bool, out: mpsc::Sender<Result<api::ListChunk, tonic::Status>>) {
+async fn send_list(list: ListResponse, metadata_only: bool, out: mpsc::Sender<Result<api::ListChunk, tonic::Status>>) {
     let mut chunk = api::ListChunk { revision: list.revision, ..api::ListChunk::default() };
     let mut size = 0;
     for stored in &list.items {
@@ -214,10 +216,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_that_begin_together_do_not_end_together() {
-        let lives = lives();
-        assert!(lives.iter().all(|life| (LIFE..LIFE.mul_f64(1.5)).contains(life)), "{lives:?}");
+    fn connection_ages_are_staggered() {
+        let connection_ages = connection_ages();
+        assert!(
+            connection_ages
+                .iter()
+                .all(|max_age| (MIN_CONNECTION_AGE..MIN_CONNECTION_AGE.mul_f64(1.5)).contains(max_age)),
+            "{connection_ages:?}"
+        );
         let apart = |pair: &[Duration]| pair[1] > pair[0];
-        assert!(lives.windows(2).all(apart) && lives[LIVES - 1] - lives[0] > LIFE / 4, "{lives:?}");
+        assert!(
+            connection_ages.windows(2).all(apart)
+                && connection_ages[CONNECTION_AGES - 1] - connection_ages[0] > MIN_CONNECTION_AGE / 4,
+            "{connection_ages:?}"
+        );
     }
 }

@@ -15,7 +15,7 @@ use trireme_proto::resources::v1::watch_request::Request as Ask;
 use super::convert::{self, Caller};
 use super::selections::Selections;
 use crate::cache::Change;
-use crate::pipeline::{Answer, Engine, WatchItem, Watcher};
+use crate::pipeline::{ApiResponse, Engine, WatchItem, Watcher};
 use crate::storage::read_index::ReadIndex;
 
 /// The maximum number of events queued for the connection.
@@ -23,19 +23,19 @@ const QUEUE: usize = 64;
 /// The maximum size of a selection, which consists of names and selectors.
 const MAX_SELECTION: usize = 64 << 10;
 /// The maximum number of concurrent selections per stream: more than a worker needs for every kind in every shard.
-const MOST_SELECTIONS: usize = 16_384;
+const MAX_SELECTIONS: usize = 16_384;
 
 pub(super) type Events = mpsc::Receiver<Result<api::WatchEvent, tonic::Status>>;
 type Out = mpsc::Sender<Result<api::WatchEvent, tonic::Status>>;
 
 /// Serves a stream of selections until the client ends it.
-pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<api::WatchRequest>) -> Events {
+pub(super) fn serve(engine: Engine, caller: Caller, mut requests: tonic::Streaming<api::WatchRequest>) -> Events {
     let (out, events) = mpsc::channel(QUEUE);
     tokio::spawn(async move {
-        let mut selections = Selections::new(MOST_SELECTIONS);
+        let mut selections = Selections::new(MAX_SELECTIONS);
         loop {
             let message = tokio::select! {
-                message = asks.next() => message,
+                message = requests.next() => message,
                 () = out.closed() => return,
             };
             let Some(Ok(message)) = message else { return };
@@ -44,7 +44,7 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<a
                     let (id, selection) = (open.id, open.selection.unwrap_or_default());
                     if selection.encoded_len() > MAX_SELECTION || !selection.body.is_empty() {
                         selections.close(id);
-                        refuse(
+                        reject(
                             &out,
                             id,
                             &Status::request_entity_too_large(format!("limit is {MAX_SELECTION}, without a body")),
@@ -55,16 +55,17 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut asks: tonic::Streaming<a
                     // A client that does not read responses cannot open more selections. Otherwise each rejection would
                     // wait in memory with its request.
                     drop(out.reserve().await);
-                    let work = |questions| {
-                        let work = select(engine.clone(), caller.clone(), id, selection, questions, out.clone());
+                    let work = |progress_requests| {
+                        let work =
+                            select(engine.clone(), caller.clone(), id, selection, progress_requests, out.clone());
                         guarded(work, id, out.clone())
                     };
-                    if let Err(refusal) = selections.open(id, work) {
-                        refuse(&out, id, &refusal).await;
+                    if let Err(rejection) = selections.open(id, work) {
+                        reject(&out, id, &rejection).await;
                     }
                 }
                 Some(Ask::Close(close)) => selections.close(close.id),
-                Some(Ask::Progress(progress)) => selections.ask(progress.id).await,
+                Some(Ask::Progress(progress)) => selections.request_progress(progress.id).await,
                 None => {}
             }
         }
@@ -77,7 +78,7 @@ async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) {
     if AssertUnwindSafe(work).catch_unwind().await.is_err() {
         // The panic's own message is in the log.
         tracing::error!(id, "watch panicked");
-        refuse(&out, id, &Status::internal("This watch caused apiserver to panic. Look in the logs for details."))
+        reject(&out, id, &Status::internal("This watch caused apiserver to panic. Look in the logs for details."))
             .await;
     }
 }
@@ -88,31 +89,31 @@ async fn select(
     caller: Caller,
     id: u64,
     mut selection: api::Request,
-    mut questions: mpsc::Receiver<()>,
+    mut progress_requests: mpsc::Receiver<()>,
     out: Out,
 ) {
     selection.verb = "watch".to_owned();
     let metadata_only = selection.metadata_only;
     let request = match caller.request(selection) {
         Ok(request) => request,
-        Err(refusal) => return refuse(&out, id, &refusal).await,
+        Err(rejection) => return reject(&out, id, &rejection).await,
     };
     // Boxed, so that a watch waiting for events does not retain the memory needed to open it.
     let watcher = match Box::pin(engine.serve(&request)).await.outcome {
-        Ok(Answer::Watch(watcher)) => *watcher,
-        Ok(_) => return refuse(&out, id, &Status::internal("not a watch")).await,
-        Err(refusal) => return refuse(&out, id, &refusal).await,
+        Ok(ApiResponse::Watch(watcher)) => *watcher,
+        Ok(_) => return reject(&out, id, &Status::internal("not a watch")).await,
+        Err(rejection) => return reject(&out, id, &rejection).await,
     };
     let event = |watcher: &Watcher, item: &WatchItem| event(watcher, id, item, metadata_only);
-    let stands = follow(&engine.reads, watcher, event, &mut questions, &out).await;
-    if stands {
+    let notify_closed = follow(&engine.reads, watcher, event, &mut progress_requests, &out).await;
+    if notify_closed {
         let closed = api::WatchEvent { id, r#type: Type::Closed.into(), ..api::WatchEvent::default() };
         let _ = out.send(Ok(closed)).await;
     }
 }
 
-async fn refuse(out: &Out, id: u64, refusal: &Status) {
-    let _ = out.send(Ok(error(id, refusal))).await;
+async fn reject(out: &Out, id: u64, rejection: &Status) {
+    let _ = out.send(Ok(error(id, rejection))).await;
 }
 
 /// Forwards events. Returns whether the client should be notified that the watch ended.
@@ -120,20 +121,20 @@ async fn follow(
     reads: &ReadIndex,
     mut watcher: Watcher,
     event: impl Fn(&Watcher, &WatchItem) -> api::WatchEvent,
-    questions: &mut mpsc::Receiver<()>,
+    progress_requests: &mut mpsc::Receiver<()>,
     out: &Out,
 ) -> bool {
     loop {
         let item = tokio::select! {
             item = watcher.next() => item,
-            question = questions.recv() => match question {
+            request = progress_requests.recv() => match request {
                 None => return true,
                 Some(()) => {
                     // Linearizable as of the progress request, because the read starts after it arrived.
                     match reads.get(tokio::time::Instant::now() + crate::contract::context::DEFAULT_TIMEOUT).await {
-                        Ok(revision) => watcher.ask(revision),
-                        Err(why) => {
-                            let _ = out.send(Ok(event(&watcher, &WatchItem::Error(Box::new(why.status()))))).await;
+                        Ok(revision) => watcher.request_progress(revision),
+                        Err(reason) => {
+                            let _ = out.send(Ok(event(&watcher, &WatchItem::Error(Box::new(reason.status()))))).await;
                             return false;
                         }
                     }
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_client_of_a_selection_that_panics_is_told() {
+    async fn panicking_selection_reports_an_error() {
         let (out, mut events) = mpsc::channel(1);
         guarded(async { panic!("of the test") }, 7, out).await;
         let event = events.recv().await.unwrap().unwrap();

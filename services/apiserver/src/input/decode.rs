@@ -42,22 +42,22 @@ pub(crate) fn object(
     if too_deep && is_cut_off(&value) {
         return Err(codec::unrecognized(&kind.kind, &Error::Json(TOO_DEEP.to_owned()), &request.body));
     }
-    let odd = match format(&request.content_type) {
+    let strict_errors = match format(&request.content_type) {
         Ok(Format::Json) => text::in_order(&request.body, duplicates, unknown),
         // For YAML, all duplicates are reported first, followed by the unknown fields of the converted JSON in sorted
         // order.
         _ => duplicates.into_iter().chain(unknown).collect(),
     };
     match validation {
-        Validation::Strict if !odd.is_empty() => return Err(kind.strict_refusal(&odd)),
-        Validation::Warn => odd.into_iter().for_each(|text| context.warn(text)),
+        Validation::Strict if !strict_errors.is_empty() => return Err(kind.strict_refusal(&strict_errors)),
+        Validation::Warn => strict_errors.into_iter().for_each(|text| context.warn(text)),
         Validation::Strict | Validation::Ignore => {}
     }
     complete(context, kind, &mut value, empties);
     if let Some(data) = revision_data::of(kind, &request.body) {
-        context.worded(data);
+        context.record_raw_data(data);
     }
-    context.brings(&value);
+    context.record_object(&value);
     Ok(value)
 }
 
@@ -120,11 +120,11 @@ fn completed(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (Value,
 pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
     let body = &request.body;
     if media_type(&request.content_type) == PROTOBUF {
-        let refused = |error: Error| codec::unrecognized(&kind.kind, &error, body);
-        let unknown = protobuf::open(body).map_err(refused)?;
+        let rejected = |error: Error| codec::unrecognized(&kind.kind, &error, body);
+        let unknown = protobuf::open(body).map_err(rejected)?;
         let named = (unknown.api_version.as_str(), unknown.kind.as_str());
         let mut value = if named == (kind.api_version().as_str(), kind.kind.as_str()) {
-            protobuf::decode(&kind.schema, kind.ty, unknown.raw).map_err(refused)?
+            protobuf::decode(&kind.schema, kind.ty, unknown.raw).map_err(rejected)?
         } else {
             // The declared type determines the error.
             Value::Object(serde_json::Map::new())
@@ -159,12 +159,12 @@ fn check_type(kind: &Kind, value: &Value, body: &[u8]) -> Result<(), Status> {
     let found = GroupVersionKind::new(group, version, named);
     let other = Registry::builtin().by_kind(group, version, named);
     if other.is_some_and(|other| other.group == kind.group && other.kind == kind.kind) {
-        let why =
+        let reason =
             format!("the API version in the data ({api_version}) does not match the expected API version ({wanted})");
-        return Err(Status::bad_request(why));
+        return Err(Status::bad_request(reason));
     }
-    let why = wrong_type(kind, api_version, named, "pkg/api/legacyscheme/scheme.go:30");
-    Err(codec::cannot_be_handled(&found, &kind.kind, &why))
+    let reason = wrong_type(kind, api_version, named, "pkg/api/legacyscheme/scheme.go:30");
+    Err(codec::cannot_be_handled(&found, &kind.kind, &reason))
 }
 
 /// The message for an object of another type than this kind. `scheme` is upstream's name for the scheme it searches.

@@ -39,16 +39,16 @@ pub(crate) fn read(request: &Request) -> Result<Option<Value>, Status> {
     if body.is_empty() {
         return Ok(None);
     }
-    let refused = |error: Error| Status::bad_request(parse_error(&error));
+    let rejected = |error: Error| Status::bad_request(parse_error(&error));
     let schema = Registry::builtin().schema();
     let ty = schema.find(TYPE).ok_or_else(|| Status::internal("DeleteOptions has no schema"))?;
     if media_type(&request.content_type) == PROTOBUF {
-        let unknown = protobuf::open(body).map_err(refused)?;
+        let unknown = protobuf::open(body).map_err(rejected)?;
         check_type(&unknown.api_version, &unknown.kind, body)?;
-        return protobuf::decode(schema, ty, unknown.raw).map(Some).map_err(refused);
+        return protobuf::decode(schema, ty, unknown.raw).map(Some).map_err(rejected);
     }
-    let value = codec::parse(format(&request.content_type)?, body).map_err(refused)?.value;
-    let (api_version, kind) = codec::version_kind(&value).map_err(refused)?;
+    let value = codec::parse(format(&request.content_type)?, body).map_err(rejected)?.value;
+    let (api_version, kind) = codec::version_kind(&value).map_err(rejected)?;
     check_type(api_version, kind, body)?;
     let (options, _) =
         normalise(schema, ty, value, Strictness::Ignore).map_err(|error| Status::bad_request(error.to_string()))?;
@@ -57,7 +57,7 @@ pub(crate) fn read(request: &Request) -> Result<Option<Value>, Status> {
 
 fn parse_error(error: &Error) -> String {
     match error {
-        Error::Json(why) => format!("couldn't get version/kind; json parse error: {why}"),
+        Error::Json(reason) => format!("couldn't get version/kind; json parse error: {reason}"),
         other => other.to_string(),
     }
 }
@@ -83,15 +83,15 @@ fn check_type(api_version: &str, kind: &str, body: &[u8]) -> Result<(), Status> 
         return Err(Status::bad_request(format!("converting (v1.{kind}) to (v1.{KIND}): unknown conversion")));
     }
     let (kind, version) = (go::quote(kind), go::quote(api_version));
-    let why = format!("no kind {kind} is registered for version {version} in scheme {}", go::quote(SCHEME));
-    Err(Status::bad_request(why))
+    let reason = format!("no kind {kind} is registered for version {version} in scheme {}", go::quote(SCHEME));
+    Err(Status::bad_request(reason))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn refusal(content_type: &str, body: &'static str) -> Option<String> {
+    fn rejection(content_type: &str, body: &'static str) -> Option<String> {
         let request = Request { content_type: content_type.to_owned(), body: body.into(), ..Request::default() };
         read(&request).err().map(|status| {
             assert_eq!(status.code, 400, "{body}");
@@ -101,8 +101,8 @@ mod tests {
 
     /// The messages of upstream's own codec for the same bodies.
     #[test]
-    fn what_is_no_delete_options_is_refused() {
-        for (body, told) in [
+    fn rejects_other_kinds() {
+        for (body, reported) in [
             (
                 "garbage",
                 "couldn't get version/kind; json parse error: invalid character 'g' looking for beginning of value",
@@ -162,20 +162,20 @@ mod tests {
                 "json: cannot unmarshal string into Go struct field DeleteOptions.orphanDependents of type bool",
             ),
         ] {
-            assert_eq!(refusal("application/json", body).as_deref(), Some(told), "{body}");
+            assert_eq!(rejection("application/json", body).as_deref(), Some(reported), "{body}");
         }
         assert_eq!(
-            refusal("application/yaml", "kind: Pod\napiVersion: v1"),
-            refusal("", r#"{"kind":"Pod","apiVersion":"v1"}"#)
+            rejection("application/yaml", "kind: Pod\napiVersion: v1"),
+            rejection("", r#"{"kind":"Pod","apiVersion":"v1"}"#)
         );
         assert_eq!(
-            refusal("application/yaml", "dryRun: All").as_deref(),
+            rejection("application/yaml", "dryRun: All").as_deref(),
             Some("json: cannot unmarshal string into Go struct field DeleteOptions.dryRun of type []string")
         );
     }
 
     #[test]
-    fn delete_options_are_taken_in_any_version() {
+    fn accepts_delete_options_in_any_version() {
         for body in [
             "null",
             "{}",
@@ -185,7 +185,7 @@ mod tests {
             r#"{"preconditions":{"UID":"zz"}}"#,
             r#"{"orphanDependents":null,"propagationPolicy":null,"dryRun":null,"gracePeriodSeconds":null}"#,
         ] {
-            assert_eq!(refusal("application/json", body), None, "{body}");
+            assert_eq!(rejection("application/json", body), None, "{body}");
         }
     }
 }

@@ -7,16 +7,16 @@ use trireme_machinery::status::Status;
 use trireme_machinery::tree;
 
 use super::delete_body;
-use super::options::{check_dry_run, flag, integer, refuse};
+use super::options::{check_dry_run, flag, integer, reject};
 use crate::contract::Request;
 
 /// The option that deletes an unreadable object.
 pub(crate) const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
-/// What happens to the dependents of a deleted object.
+/// The propagation policy for a deleted object's dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Propagation {
-    /// They are kept.
+    /// They are orphaned.
     Orphan,
     /// They are deleted afterwards.
     Background,
@@ -63,15 +63,15 @@ impl DeleteOptions {
     pub(crate) fn read(request: &Request) -> Result<Self, Status> {
         let options = Self::from_value(&delete_body::read(request)?.map_or_else(|| of_query(request), Ok)?)?;
         if options.is_unsafe && request.info.verb == "deletecollection" {
-            let why = "is not allowed with DELETECOLLECTION, try again after removing the option";
-            refuse("DeleteOptions", vec![field::invalid(&Path::new(UNSAFE), &true, why)])?;
+            let reason = "is not allowed with DELETECOLLECTION, try again after removing the option";
+            reject("DeleteOptions", vec![field::invalid(&Path::new(UNSAFE), &true, reason)])?;
         }
         Ok(options)
     }
 
     /// From a DeleteOptions object.
     pub(crate) fn from_value(options: &Value) -> Result<Self, Status> {
-        refuse("DeleteOptions", validate(options))?;
+        reject("DeleteOptions", validate(options))?;
         let precondition = |name: &str| options["preconditions"][name].as_str().map(str::to_owned);
         Ok(Self {
             dry_run: !tree::list(options, &["dryRun"]).is_empty(),
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_body_goes_before_the_query() {
+    fn body_overrides_query() {
         let query = [("gracePeriodSeconds", "3"), ("propagationPolicy", "Orphan")];
         let query = query.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let mut request = Request { query, content_type: "application/json".to_owned(), ..Request::default() };

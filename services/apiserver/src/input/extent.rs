@@ -27,12 +27,12 @@ pub(crate) fn reaches(value: &Value, depth: usize) -> bool {
 /// Returns 413 for an object that exceeds the limits. An object that already does (`old`) may continue to, so that its
 /// finalizers can be removed.
 pub(crate) fn check(new: &Value, old: Option<&Value>) -> Result<(), Status> {
-    let limit = |what: &str, most: usize, measure: fn(&Value) -> usize| {
+    let limit = |what: &str, max: usize, measure: fn(&Value) -> usize| {
         let found = measure(new);
-        if found <= most || old.is_some_and(|old| found <= measure(old)) {
+        if found <= max || old.is_some_and(|old| found <= measure(old)) {
             return Ok(());
         }
-        Err(Status::request_entity_too_large(format!("{found} {what}, limit is {most}")))
+        Err(Status::request_entity_too_large(format!("{found} {what}, limit is {max}")))
     };
     limit("bytes in the paths of all fields", MAX_PATH_BYTES, |value| path_bytes(value, 0))?;
     limit("objects in lists", MAX_ITEMS, items)

@@ -91,7 +91,7 @@ impl ListOptions {
         } else {
             check_list(&version, &matching, &token, initial_events)
         };
-        refuse("ListOptions", errors)?;
+        reject("ListOptions", errors)?;
         Ok(Self {
             label_selector: text("labelSelector"),
             field_selector: text("fieldSelector"),
@@ -125,8 +125,8 @@ fn check_list(version: &str, matching: &str, token: &str, initial_events: Option
             errors.push(field::not_supported(&at, &matching, ["Exact", "NotOlderThan", ""]));
         }
         if matching == "Exact" && version == "0" {
-            let why = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
-            errors.push(field::forbidden(&at, why));
+            let reason = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
+            errors.push(field::forbidden(&at, reason));
         }
     }
     if initial_events.is_some() {
@@ -139,13 +139,13 @@ fn check_watch(matching: &str, token: &str, initial_events: Option<bool>) -> Err
     let at = Path::new("resourceVersionMatch");
     let mut errors = ErrorList::new();
     if initial_events.is_some() && matching != "NotOlderThan" {
-        let why = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
-        errors.push(field::forbidden(&at, why));
+        let reason = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
+        errors.push(field::forbidden(&at, reason));
     }
     if !matching.is_empty() {
         if initial_events.is_none() {
-            let why = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided";
-            errors.push(field::forbidden(&at, why));
+            let reason = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided";
+            errors.push(field::forbidden(&at, reason));
         }
         if matching != "NotOlderThan" {
             errors.push(field::not_supported(&at, &matching, ["NotOlderThan"]));
@@ -187,7 +187,7 @@ impl WriteOptions {
                 Validation::Warn
             }
         };
-        refuse(kind, errors)?;
+        reject(kind, errors)?;
         Ok(Self {
             dry_run: request.params("dryRun").any(|value| value == "All"),
             field_manager: manager.to_owned(),
@@ -235,7 +235,7 @@ pub(super) fn check_dry_run<'a>(values: impl Iterator<Item = &'a str>) -> ErrorL
     vec![field::not_supported(&Path::new("dryRun"), &values, ["All"])]
 }
 
-pub(super) fn refuse(kind: &str, errors: ErrorList) -> Result<(), Status> {
+pub(super) fn reject(kind: &str, errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -260,11 +260,11 @@ pub(super) fn integer(request: &Request, name: &str) -> Result<Option<i64>, Stat
 fn parse_integer(text: &str) -> Result<i64, Status> {
     text.parse().map_err(|error: std::num::ParseIntError| {
         use std::num::IntErrorKind::{NegOverflow, PosOverflow};
-        let why = match error.kind() {
+        let reason = match error.kind() {
             PosOverflow | NegOverflow => "value out of range",
             _ => "invalid syntax",
         };
-        Status::bad_request(format!("strconv.ParseInt: parsing {}: {why}", go::quote(text)))
+        Status::bad_request(format!("strconv.ParseInt: parsing {}: {reason}", go::quote(text)))
     })
 }
 
@@ -273,16 +273,16 @@ pub(crate) fn revision(text: &str) -> Result<Option<u64>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
-    let refused = |why: String| {
-        let why = format!("resourceVersion: Invalid value: {}: {why}", go::quote(text));
-        Status::failure(500, Reason::Unknown, why)
+    let rejected = |reason: String| {
+        let reason = format!("resourceVersion: Invalid value: {}: {reason}", go::quote(text));
+        Status::failure(500, Reason::Unknown, reason)
     };
-    parse_unsigned(text).map(Some).map_err(refused)
+    parse_unsigned(text).map(Some).map_err(rejected)
 }
 
 /// Parses a list's resourceVersion. Only lists have a descriptive error for it.
 fn list_revision(text: &str) -> Result<Option<u64>, Status> {
-    revision(text).map_err(|refusal| Status::bad_request(format!("invalid resource version: {}", refusal.message)))
+    revision(text).map_err(|rejection| Status::bad_request(format!("invalid resource version: {}", rejection.message)))
 }
 
 /// Parses a number like Go's `strconv.ParseUint`.
@@ -304,15 +304,15 @@ mod tests {
     }
 
     #[test]
-    fn list_options_are_refused_in_upstreams_words() {
-        let refusal = |query: &[(&str, &str)]| ListOptions::read(&request(query)).unwrap_err().message;
+    fn list_option_errors_match_upstream() {
+        let rejection = |query: &[(&str, &str)]| ListOptions::read(&request(query)).unwrap_err().message;
         assert_eq!(
-            refusal(&[("resourceVersion", "0"), ("resourceVersionMatch", "Exact")]),
+            rejection(&[("resourceVersion", "0"), ("resourceVersionMatch", "Exact")]),
             "ListOptions.meta.k8s.io \"\" is invalid: resourceVersionMatch: Forbidden: \
              resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\""
         );
-        assert_eq!(refusal(&[("limit", "abc")]), "strconv.ParseInt: parsing \"abc\": invalid syntax");
-        assert!(refusal(&[("resourceVersion", "abc")]).starts_with("invalid resource version: "));
-        assert!(refusal(&[("watch", "1"), ("sendInitialEvents", "true")]).contains("requires setting"));
+        assert_eq!(rejection(&[("limit", "abc")]), "strconv.ParseInt: parsing \"abc\": invalid syntax");
+        assert!(rejection(&[("resourceVersion", "abc")]).starts_with("invalid resource version: "));
+        assert!(rejection(&[("watch", "1"), ("sendInitialEvents", "true")]).contains("requires setting"));
     }
 }

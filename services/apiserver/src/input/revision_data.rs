@@ -22,14 +22,14 @@ struct Revision<'a> {
     data: &'a RawValue,
 }
 
-fn minds(kind: &Kind) -> bool {
+fn is_preserved(kind: &Kind) -> bool {
     kind.group == "apps" && kind.plural == "controllerrevisions"
 }
 
 /// Returns the text of the data in an object's JSON, if its kind preserves it. The text is on one line, as a watch
 /// event must be.
 pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
-    if !minds(kind) {
+    if !is_preserved(kind) {
         return None;
     }
     let revision: Revision<'_> = deep::from_slice(json).ok()?;
@@ -37,38 +37,38 @@ pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
 }
 
 /// Returns the text to store when `old` becomes `new`, if it differs from this server's own serialization.
-pub(crate) fn kept(context: &Context, kind: &Kind, old: Option<&Stored>, new: Option<&Value>) -> Option<String> {
-    if !minds(kind) {
+pub(crate) fn preserved(context: &Context, kind: &Kind, old: Option<&Stored>, new: Option<&Value>) -> Option<String> {
+    if !is_preserved(kind) {
         return None;
     }
     let text = match old {
         Some(stored) => of(kind, &stored.body)?,
-        None => context.wording()?,
+        None => context.raw_data()?,
     };
     // Admission plugins may have changed the submitted data.
-    let is_it = has_blanks(&text) && says(&text, new?.get(DATA)?);
-    is_it.then_some(text)
+    let is_same = has_whitespace(&text) && denotes(&text, new?.get(DATA)?);
+    is_same.then_some(text)
 }
 
 /// The error for data that has the same value but different text.
 pub(crate) fn changed(context: &Context, kind: &Kind, new: &Value, stored: &Stored) -> Option<field::Error> {
-    if context.internal || !minds(kind) {
+    if context.internal || !is_preserved(kind) {
         return None;
     }
     let (old, data) = (of(kind, &stored.body)?, new.get(DATA)?);
     // A patch applies to upstream's serialization, which has no whitespace.
-    let sent = if context.info.verb == "patch" { data.to_string() } else { context.wording()? };
-    let is_reworded = old != sent && (has_blanks(&old) || has_blanks(&sent));
+    let sent = if context.info.verb == "patch" { data.to_string() } else { context.raw_data()? };
+    let is_reformatted = old != sent && (has_whitespace(&old) || has_whitespace(&sent));
     // The kind's own validation rejects different data.
-    (is_reworded && says(&old, data)).then(|| field::invalid(&Path::new(DATA), data, "field is immutable"))
+    (is_reformatted && denotes(&old, data)).then(|| field::invalid(&Path::new(DATA), data, "field is immutable"))
 }
 
-fn says(text: &str, data: &Value) -> bool {
-    deep::from_slice::<Value>(text.as_bytes()).is_ok_and(|said| said == *data)
+fn denotes(text: &str, data: &Value) -> bool {
+    deep::from_slice::<Value>(text.as_bytes()).is_ok_and(|message| message == *data)
 }
 
 /// Whether a JSON text contains insignificant whitespace.
-fn has_blanks(json: &str) -> bool {
+fn has_whitespace(json: &str) -> bool {
     let (mut quoted, mut escaped) = (false, false);
     json.bytes().any(|byte| {
         match byte {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_of_the_data_is_found_and_its_blanks() {
+    fn finds_raw_data_and_its_whitespace() {
         let find = |group: &str, resource: &str, json: &str| {
             of(&Registry::builtin().by_resource(group, "v1", resource).unwrap(), json.as_bytes())
         };
@@ -102,7 +102,7 @@ mod tests {
             (r#"{"a":"\\" }"#, true),
             (r#"{"a":[1, 2]}"#, true),
         ] {
-            assert_eq!(has_blanks(json), there, "{json}");
+            assert_eq!(has_whitespace(json), there, "{json}");
         }
     }
 }

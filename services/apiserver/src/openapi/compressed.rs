@@ -177,18 +177,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_one_stream_of_gzip() {
+    fn parts_form_one_gzip_stream() {
         let texts: [&[u8]; 4] = [b"{\"a\":", b"", &[b'x'; 200_000], b"}"];
         let parts: Vec<_> = texts.iter().map(|text| Part::text(text)).collect();
-        let kept = CompressedDocument::of("application/json", &parts);
+        let retained = CompressedDocument::of("application/json", &parts);
         let whole = texts.concat();
-        assert_eq!(kept.bytes(), whole);
+        assert_eq!(retained.bytes(), whole);
         // Decode it as one ordinary stream: the trailing checksums are verified, and nothing may follow them.
-        let stream = kept.compressed.concat();
+        let stream = retained.compressed.concat();
         let mut read = Vec::new();
         let mut decoder = flate2::bufread::GzDecoder::new(&stream[..]);
         decoder.read_to_end(&mut read).unwrap();
         assert_eq!((read == whole, decoder.into_inner().len()), (true, 0));
-        assert_ne!(kept.hash, CompressedDocument::of("application/json", &parts[1..]).hash);
+        assert_ne!(retained.hash, CompressedDocument::of("application/json", &parts[1..]).hash);
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn document(info: &Value, definitions: &Map<String, Value>, paths: &M
 }
 
 fn path(item: &Value) -> Value {
-    let mut converted = kept(item, &[]);
+    let mut converted = pick(item, &[]);
     for method in METHODS {
         if let Some(given) = item.get(method) {
             converted.insert(method.to_owned(), operation(given));
@@ -36,7 +36,7 @@ fn path(item: &Value) -> Value {
 }
 
 fn operation(given: &Value) -> Value {
-    let mut converted = kept(given, &OPERATION);
+    let mut converted = pick(given, &OPERATION);
     let parameters = given["parameters"].as_array().map_or(&[][..], Vec::as_slice);
     let is_body = |parameter: &&Value| parameter["name"] == "body" && parameter["schema"].is_object();
     if let Some(body) = parameters.iter().find(is_body) {
@@ -47,7 +47,7 @@ fn operation(given: &Value) -> Value {
         converted.insert("parameters".to_owned(), Value::Array(others));
     }
     let responses = given["responses"].as_object().into_iter().flatten().map(|(code, response)| {
-        let mut converted = kept(response, &["description"]);
+        let mut converted = pick(response, &["description"]);
         if response["schema"].is_object()
             && let Value::Object(content) = content(&given["produces"], &response["schema"])
         {
@@ -67,10 +67,10 @@ fn content(media_types: &Value, of: &Value) -> Value {
 }
 
 fn parameter(given: &Value) -> Value {
-    let mut converted = kept(given, &PARAMETER);
+    let mut converted = pick(given, &PARAMETER);
     let of = match given.get("schema") {
         Some(of) => schema(of),
-        None => Value::Object(kept_only(given, &VALUE)),
+        None => Value::Object(pick_only(given, &VALUE)),
     };
     converted.insert("schema".to_owned(), of);
     Value::Object(converted)
@@ -101,13 +101,13 @@ fn schema(given: &Value) -> Value {
 }
 
 /// These fields of an object, and its extensions.
-fn kept(object: &Value, names: &[&str]) -> Map<String, Value> {
+fn pick(object: &Value, names: &[&str]) -> Map<String, Value> {
     let fields = object.as_object().into_iter().flatten();
-    let is_kept = |name: &str| names.contains(&name) || name.starts_with("x-");
-    fields.filter(|(name, _)| is_kept(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
+    let is_picked = |name: &str| names.contains(&name) || name.starts_with("x-");
+    fields.filter(|(name, _)| is_picked(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn kept_only(object: &Value, names: &[&str]) -> Map<String, Value> {
+fn pick_only(object: &Value, names: &[&str]) -> Map<String, Value> {
     names.iter().filter_map(|name| Some(((*name).to_owned(), object.get(*name)?.clone()))).collect()
 }
 
@@ -117,7 +117,7 @@ mod tests {
 
     /// As `openapiconv` of `k8s.io/kube-openapi` converts it.
     #[test]
-    fn bodies_and_references_stand_elsewhere() {
+    fn converts_bodies_and_references() {
         let flunder = json!({"$ref": "#/definitions/Flunder"});
         let post = json!({
             "operationId": "create", "consumes": ["application/json", "application/yaml"], "produces": ["application/json"],

@@ -117,8 +117,8 @@ fn reduce(schema: &mut Map<String, Value>) {
 fn unfold(schema: &mut Map<String, Value>) {
     let both = json!([{"type": "integer"}, {"type": "string"}]);
     let first = schema.get("allOf").and_then(|all| all.get(0)?.get("anyOf"));
-    let is_said = [schema.get("anyOf"), first].contains(&Some(&both));
-    if is(schema, INT_OR_STRING) && !is_said {
+    let is_declared = [schema.get("anyOf"), first].contains(&Some(&both));
+    if is(schema, INT_OR_STRING) && !is_declared {
         if !schema.contains_key("anyOf") {
             schema.insert("anyOf".into(), both);
         } else if let Value::Array(all) = schema.entry("allOf").or_insert_with(|| json!([])) {

@@ -74,7 +74,7 @@ fn swagger_has_what_kubectl_understands() {
 }
 
 #[test]
-fn openapi_has_all_of_it() {
+fn v3_preserves_the_full_schema() {
     for (schema, wanted) in [
         (r#""spec": {"type": "object", "nullable": true}"#, r#""spec": {"type": "object", "nullable": true}"#),
         (r#""a": {"type": "string", "default": "foo"}"#, r#""a": {"type": "string", "default": "foo"}"#),
@@ -94,7 +94,7 @@ fn openapi_has_all_of_it() {
 }
 
 #[test]
-fn objects_within_objects_say_what_they_are() {
+fn embedded_resources_get_type_meta() {
     let embedded =
         r#"{"type": "object", "properties": {"a": {"type": "object", "x-kubernetes-embedded-resource": true}}}"#;
     let (object, lists) = published(embedded, Dialect::V3);

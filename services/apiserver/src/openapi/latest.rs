@@ -37,14 +37,14 @@ pub(super) struct Custom {
 
 /// A value derived from the current sources.
 pub(super) struct Latest<T> {
-    made: ArcSwapOption<Made<T>>,
+    built: ArcSwapOption<Built<T>>,
     /// Held during a rebuild.
     making: Mutex<()>,
 }
 
-pub(super) struct Made<T> {
+pub(super) struct Built<T> {
     of: Moment,
-    pub(super) it: T,
+    pub(super) value: T,
 }
 
 // === impl Sources ===
@@ -104,31 +104,31 @@ impl Custom {
 
 impl<T> Default for Latest<T> {
     fn default() -> Self {
-        Self { made: ArcSwapOption::empty(), making: Mutex::default() }
+        Self { built: ArcSwapOption::empty(), making: Mutex::default() }
     }
 }
 
 impl<T> Latest<T> {
     /// Whether it was built from the current sources.
     pub(super) fn is_new(&self, sources: &Sources) -> bool {
-        self.made.load().as_ref().is_some_and(|made| made.of.is(&sources.now()))
+        self.built.load().as_ref().is_some_and(|built| built.of.is(&sources.now()))
     }
 
     /// The most recently built value.
-    pub(super) fn get(&self) -> Option<Arc<Made<T>>> {
-        self.made.load_full()
+    pub(super) fn get(&self) -> Option<Arc<Built<T>>> {
+        self.built.load_full()
     }
 
     /// Rebuilds the value, unless another caller just did. `make` receives the previous value.
-    pub(super) fn renew(&self, sources: &Sources, make: impl FnOnce(Option<&T>, &Moment) -> T) -> Arc<Made<T>> {
+    pub(super) fn renew(&self, sources: &Sources, make: impl FnOnce(Option<&T>, &Moment) -> T) -> Arc<Built<T>> {
         let _making = self.making.lock();
-        let (of, before) = (sources.now(), self.made.load_full());
-        if let Some(made) = before.as_ref().filter(|made| made.of.is(&of)) {
-            return made.clone();
+        let (of, before) = (sources.now(), self.built.load_full());
+        if let Some(built) = before.as_ref().filter(|built| built.of.is(&of)) {
+            return built.clone();
         }
-        let it = make(before.as_ref().map(|made| &made.it), &of);
-        let made = Arc::new(Made { of, it });
-        self.made.store(Some(made.clone()));
-        made
+        let value = make(before.as_ref().map(|built| &built.value), &of);
+        let built = Arc::new(Built { of, value });
+        self.built.store(Some(built.clone()));
+        built
     }
 }

@@ -29,11 +29,11 @@ use trireme_kinds::Registry;
 use trireme_machinery::status::Status;
 
 use crate::cache::CacheReader;
-use crate::contract::{Body, Documents, Page, RawAnswer, Request};
+use crate::contract::{Body, Documents, Page, RawResponse, Request};
 use crate::error::Error;
 use crate::input::options::media_type;
 use compressed::CompressedDocument;
-use latest::{Latest, Made, Sources};
+use latest::{Built, Latest, Sources};
 pub(crate) use remotes::{Remote, Remotes};
 use schemas::Dialect;
 pub(crate) use specification::Specification;
@@ -77,7 +77,7 @@ impl OpenApi {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    fn make_index(&self) -> Arc<Made<Index>> {
+    fn make_index(&self) -> Arc<Built<Index>> {
         let Inner { sources, v3, .. } = &*self.inner;
         v3.renew(sources, |before, now| Index::new(before, now, sources))
     }
@@ -89,22 +89,22 @@ impl OpenApi {
         }
     }
 
-    fn make_whole(&self, form: Form) -> Arc<Made<Whole>> {
+    fn make_whole(&self, form: Form) -> Arc<Built<Whole>> {
         let sources = &self.inner.sources;
         self.whole(form).renew(sources, |before, now| Whole::new(form, before, now, sources))
     }
 
     fn v3(&self, key: &str, request: &Request) -> Option<Page> {
         let index = self.inner.v3.get().unwrap_or_else(|| self.make_index());
-        let kept = index.it.get(key)?;
-        let asked = request.param("hash");
-        if asked.is_some_and(|asked| asked != kept.hash) && !is_known(kept, request) {
-            let location = format!("{PREFIX}/{key}?hash={}", kept.hash);
+        let compressed = index.value.get(key)?;
+        let requested = request.param("hash");
+        if requested.is_some_and(|requested| requested != compressed.hash) && !is_known(compressed, request) {
+            let location = format!("{PREFIX}/{key}?hash={}", compressed.hash);
             let headers = vec![("Location".to_owned(), location)];
             let body = Body::Full(Bytes::new());
-            return Some(Page::Raw(RawAnswer { code: 301, content_type: "application/json".into(), headers, body }));
+            return Some(Page::Raw(RawResponse { code: 301, content_type: "application/json".into(), headers, body }));
         }
-        Some(answer(kept, request, asked.is_some()))
+        Some(respond(compressed, request, requested.is_some()))
     }
 }
 
@@ -131,29 +131,29 @@ fn form(accept: &str) -> Option<Form> {
     }
 }
 
-fn is_known(kept: &CompressedDocument, request: &Request) -> bool {
+fn is_known(compressed: &CompressedDocument, request: &Request) -> bool {
     request.if_none_match.as_deref().and_then(|etag| etag.strip_prefix('"')?.strip_suffix('"'))
-        == Some(kept.hash.as_str())
+        == Some(compressed.hash.as_str())
 }
 
 /// Responds with a document in an encoding that the client accepts.
-fn answer(kept: &CompressedDocument, request: &Request, immutable: bool) -> Page {
-    let etag = format!("\"{}\"", kept.hash);
-    if is_known(kept, request) {
-        return document(304, kept.content_type, Body::Full(Bytes::new()), etag, false);
+fn respond(compressed: &CompressedDocument, request: &Request, immutable: bool) -> Page {
+    let etag = format!("\"{}\"", compressed.hash);
+    if is_known(compressed, request) {
+        return document(304, compressed.content_type, Body::Full(Bytes::new()), etag, false);
     }
     if !request.gzip {
-        return document(200, kept.content_type, kept.plain(), etag, immutable);
+        return document(200, compressed.content_type, compressed.plain(), etag, immutable);
     }
-    let mut answer = document(200, kept.content_type, kept.compressed(), etag, immutable);
-    if let Page::Raw(raw) = &mut answer {
+    let mut response = document(200, compressed.content_type, compressed.compressed(), etag, immutable);
+    if let Page::Raw(raw) = &mut response {
         raw.headers.push(("Content-Encoding".to_owned(), "gzip".to_owned()));
     }
-    answer
+    response
 }
 
 impl Documents for OpenApi {
-    fn unmade(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
+    fn preparation(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
         let (this, sources) = (self.clone(), &self.inner.sources);
         match request.info.path.as_str() {
             "/openapi/v2" => {
@@ -172,12 +172,12 @@ impl Documents for OpenApi {
         if path == "/openapi/v2" {
             let Some(form) = form(&request.accept) else { return Some(not_acceptable()) };
             let whole = self.whole(form).get().unwrap_or_else(|| self.make_whole(form));
-            return Some(answer(&whole.it.kept, request, false));
+            return Some(respond(&whole.value.compressed, request, false));
         }
         let rest = path.strip_prefix(PREFIX)?;
         if rest.is_empty() || rest == "/" {
-            let made = self.inner.v3.get().unwrap_or_else(|| self.make_index());
-            let Index { body, etag, .. } = &made.it;
+            let built = self.inner.v3.get().unwrap_or_else(|| self.make_index());
+            let Index { body, etag, .. } = &built.value;
             if request.if_none_match.as_deref() == Some(etag.as_str()) {
                 return Some(document(304, JSON, Body::Full(Bytes::new()), etag.clone(), false));
             }
@@ -193,7 +193,12 @@ impl Documents for OpenApi {
 
 /// Upstream gives no further detail.
 fn missing() -> Page {
-    Page::Raw(RawAnswer { code: 404, content_type: String::new(), headers: Vec::new(), body: Body::Full(Bytes::new()) })
+    Page::Raw(RawResponse {
+        code: 404,
+        content_type: String::new(),
+        headers: Vec::new(),
+        body: Body::Full(Bytes::new()),
+    })
 }
 
 fn accepts_json(accept: &str) -> bool {
@@ -213,7 +218,7 @@ fn document(code: u16, content_type: &str, body: Body, etag: String, immutable: 
     if immutable {
         headers.push(("Cache-Control".to_owned(), "public, immutable".to_owned()));
     }
-    Page::Raw(RawAnswer { code, content_type: content_type.into(), headers, body })
+    Page::Raw(RawResponse { code, content_type: content_type.into(), headers, body })
 }
 
 fn bearer_token() -> Value {

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_upstreams() {
+    fn names_match_upstream() {
         assert_eq!(operation_part("rbac.authorization.k8s.io", "v1"), "RbacAuthorizationV1");
         assert_eq!(operation_part("", "v1"), "CoreV1");
         assert_eq!(operation_part("flowcontrol.apiserver.k8s.io", "v1"), "FlowcontrolApiserverV1");

@@ -21,10 +21,10 @@ pub(super) struct Operation {
     pub(super) parameters: Vec<Value>,
     /// The request body's schema and media types.
     pub(super) body: Option<Value>,
-    pub(super) takes: &'static [&'static str],
+    pub(super) consumes: &'static [&'static str],
     /// The response's schema, media types and status codes.
-    pub(super) answer: Value,
-    pub(super) gives: &'static [&'static str],
+    pub(super) response_schema: Value,
+    pub(super) produces: &'static [&'static str],
     pub(super) codes: &'static [(&'static str, &'static str)],
 }
 
@@ -40,7 +40,7 @@ pub(super) fn path(dialect: Dialect, operations: Vec<Operation>) -> Value {
     let mut path = Map::new();
     for mut operation in operations {
         operation.parameters.retain(|parameter| !common.contains(parameter));
-        path.insert(operation.method.to_owned(), operation.said(dialect));
+        path.insert(operation.method.to_owned(), operation.into_json(dialect));
     }
     if !common.is_empty() {
         path.insert("parameters".to_owned(), sorted(common));
@@ -49,12 +49,12 @@ pub(super) fn path(dialect: Dialect, operations: Vec<Operation>) -> Value {
 }
 
 /// A parameter of a path or query.
-pub(super) fn parameter(dialect: Dialect, place: &str, name: &str, ty: &str, text: Option<String>) -> Value {
-    let mut parameter = json!({"name": name, "in": place});
+pub(super) fn parameter(dialect: Dialect, location: &str, name: &str, ty: &str, text: Option<String>) -> Value {
+    let mut parameter = json!({"name": name, "in": location});
     if let Some(text) = text {
         parameter["description"] = text.into();
     }
-    if place == "path" {
+    if location == "path" {
         parameter["required"] = json!(true);
     }
     match dialect {
@@ -67,12 +67,12 @@ pub(super) fn parameter(dialect: Dialect, place: &str, name: &str, ty: &str, tex
 // === impl Operation ===
 
 impl Operation {
-    fn said(mut self, dialect: Dialect) -> Value {
-        let mut said = json!({"tags": [self.tag], "description": self.text, "operationId": self.id});
+    fn into_json(mut self, dialect: Dialect) -> Value {
+        let mut to_json = json!({"tags": [self.tag], "description": self.text, "operationId": self.id});
         let is_v3 = dialect == Dialect::V3;
         if let Some(schema) = self.body {
             let mut body = match dialect {
-                Dialect::V3 => json!({"content": each(self.takes, &schema)}),
+                Dialect::V3 => json!({"content": each(self.consumes, &schema)}),
                 Dialect::V2 => json!({"name": "body", "in": "body", "schema": schema}),
             };
             // The body of a delete is optional.
@@ -80,36 +80,36 @@ impl Operation {
                 body["required"] = json!(true);
             }
             if is_v3 {
-                said["requestBody"] = body;
+                to_json["requestBody"] = body;
             } else {
                 self.parameters.push(body);
             }
         }
         if !self.parameters.is_empty() {
-            said["parameters"] = sorted(self.parameters);
+            to_json["parameters"] = sorted(self.parameters);
         }
         let mut responses = Map::new();
         for (code, text) in self.codes {
             let response = match dialect {
-                Dialect::V3 => json!({"description": text, "content": each(self.gives, &self.answer)}),
-                Dialect::V2 => json!({"description": text, "schema": self.answer}),
+                Dialect::V3 => json!({"description": text, "content": each(self.produces, &self.response_schema)}),
+                Dialect::V2 => json!({"description": text, "schema": self.response_schema}),
             };
             responses.insert((*code).to_owned(), response);
         }
         responses.insert("401".to_owned(), json!({"description": "Unauthorized"}));
-        said["responses"] = Value::Object(responses);
+        to_json["responses"] = Value::Object(responses);
         if !is_v3 {
-            (said["produces"], said["schemes"]) = (json!(self.gives), json!(["https"]));
-            if !self.takes.is_empty() {
-                said["consumes"] = json!(self.takes);
+            (to_json["produces"], to_json["schemes"]) = (json!(self.produces), json!(["https"]));
+            if !self.consumes.is_empty() {
+                to_json["consumes"] = json!(self.consumes);
             }
         }
         if let Some(of) = self.of {
-            said["x-kubernetes-action"] = self.action.into();
-            said["x-kubernetes-group-version-kind"] =
+            to_json["x-kubernetes-action"] = self.action.into();
+            to_json["x-kubernetes-group-version-kind"] =
                 json!({"group": of.group, "version": of.version, "kind": of.kind});
         }
-        said
+        to_json
     }
 }
 

@@ -13,19 +13,19 @@ use super::schemas::{Dialect, META, STATUS, Schemas, names_of};
 use super::{JSON, names};
 use crate::describe::describe;
 
-const MADE: &[(&str, &str)] = &[("200", "OK"), ("201", "Created"), ("202", "Accepted")];
+const CREATED: &[(&str, &str)] = &[("200", "OK"), ("201", "Created"), ("202", "Accepted")];
 const PUT: &[(&str, &str)] = &[("200", "OK"), ("201", "Created")];
 const DELETED: &[(&str, &str)] = &[("200", "OK"), ("202", "Accepted")];
 const ANY: &[&str] = &["*/*"];
 /// The body of a delete. Its descriptions also suit the fields of other options.
 const DELETES: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
 /// The deprecation note for paths below `/watch`.
-const OLD: &str = "deprecated: use the 'watch' parameter with a list operation instead";
+const DEPRECATED: &str = "deprecated: use the 'watch' parameter with a list operation instead";
 
 /// The media types of requests and responses.
-struct Forms {
-    takes: &'static [&'static str],
-    gives: &'static [&'static str],
+struct MediaTypes {
+    consumes: &'static [&'static str],
+    produces: &'static [&'static str],
     /// The media types of lists, which are watched at the same path.
     lists: &'static [&'static str],
     patches: &'static [&'static str],
@@ -33,9 +33,9 @@ struct Forms {
     watches: bool,
 }
 
-const BUILTIN: Forms = Forms {
-    takes: ANY,
-    gives: FORMS,
+const BUILTIN: MediaTypes = MediaTypes {
+    consumes: ANY,
+    produces: FORMS,
     lists: &[
         JSON,
         "application/yaml",
@@ -51,9 +51,9 @@ const BUILTIN: Forms = Forms {
     ],
     watches: true,
 };
-const CUSTOM: Forms = Forms {
-    takes: &[JSON, "application/yaml"],
-    gives: &[JSON, "application/yaml"],
+const CUSTOM: MediaTypes = MediaTypes {
+    consumes: &[JSON, "application/yaml"],
+    produces: &[JSON, "application/yaml"],
     lists: &[JSON, "application/yaml"],
     patches: &["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"],
     watches: false,
@@ -61,33 +61,33 @@ const CUSTOM: Forms = Forms {
 
 /// Adds all paths of the built-in kinds of a group and version.
 pub(super) fn add(registry: &Registry, group: &str, version: &str, schemas: &mut Schemas<'_>, paths: &mut Encoded) {
-    let mut maker = Maker::new(schemas, group, version, &BUILTIN);
+    let mut builder = PathBuilder::new(schemas, group, version, &BUILTIN);
     let id = format!("get{}APIResources", names::operation_part(group, version));
     let get = Operation {
         of: None,
-        takes: FORMS,
-        answer: maker.schemas.refer(&format!("{META}.APIResourceList")),
-        ..maker.operation("get", &GroupVersionKind::default(), "get available resources".to_owned(), id)
+        consumes: FORMS,
+        response_schema: builder.schemas.refer(&format!("{META}.APIResourceList")),
+        ..builder.operation("get", &GroupVersionKind::default(), "get available resources".to_owned(), id)
     };
-    maker.put("/".to_owned(), get);
+    builder.put("/".to_owned(), get);
     for kind in registry.iter().filter(|kind| kind.group == group && kind.version == version) {
-        maker.kind(kind);
+        builder.kind(kind);
     }
-    maker.finish(paths);
+    builder.finish(paths);
 }
 
 /// Adds the paths of a custom resource.
 pub(super) fn add_custom(kind: &Kind, schemas: &mut Schemas<'_>, paths: &mut Encoded) {
-    let mut maker = Maker::new(schemas, &kind.group, &kind.version, &CUSTOM);
-    maker.kind(kind);
-    maker.finish(paths);
+    let mut builder = PathBuilder::new(schemas, &kind.group, &kind.version, &CUSTOM);
+    builder.kind(kind);
+    builder.finish(paths);
 }
 
-struct Maker<'a, 'b> {
+struct PathBuilder<'a, 'b> {
     schemas: &'a mut Schemas<'b>,
     group: &'a str,
     version: &'a str,
-    forms: &'static Forms,
+    forms: &'static MediaTypes,
     paths: BTreeMap<String, Vec<Operation>>,
     queries: Queries,
 }
@@ -117,8 +117,8 @@ struct ResourcePath<'k> {
 
 // === impl Maker ===
 
-impl<'a, 'b> Maker<'a, 'b> {
-    fn new(schemas: &'a mut Schemas<'b>, group: &'a str, version: &'a str, forms: &'static Forms) -> Self {
+impl<'a, 'b> PathBuilder<'a, 'b> {
+    fn new(schemas: &'a mut Schemas<'b>, group: &'a str, version: &'a str, forms: &'static MediaTypes) -> Self {
         let of = |name: &str| options(schemas, &format!("{META}.{name}"));
         let pretty = "If 'true', then the output is pretty printed. Defaults to 'false' unless the user-agent indicates a browser or command-line HTTP tool (curl and wget).";
         let queries = Queries {
@@ -142,9 +142,9 @@ impl<'a, 'b> Maker<'a, 'b> {
             of: Some(of.clone()),
             parameters: Vec::new(),
             body: None,
-            takes: self.forms.takes,
-            answer: Value::Null,
-            gives: self.forms.gives,
+            consumes: self.forms.consumes,
+            response_schema: Value::Null,
+            produces: self.forms.produces,
             codes: OK,
         }
     }
@@ -162,7 +162,7 @@ impl<'a, 'b> Maker<'a, 'b> {
     }
 
     /// The path parameters: the name of an object of this kind, and its namespace.
-    fn whose(&self, namespaced: bool, named: Option<&str>) -> Vec<Value> {
+    fn path_parameters(&self, namespaced: bool, named: Option<&str>) -> Vec<Value> {
         let parameter =
             |name, text: String| operation::parameter(self.schemas.dialect(), "path", name, "string", Some(text));
         let name = named.map(|kind| parameter("name", format!("name of the {kind}")));
@@ -171,8 +171,8 @@ impl<'a, 'b> Maker<'a, 'b> {
     }
 
     /// The path parameters, `pretty`, and the query parameters.
-    fn with(&self, whose: &[Value], query: &[Value]) -> Vec<Value> {
-        [whose, self.queries.pretty.as_slice(), query].concat()
+    fn with(&self, path_parameters: &[Value], query: &[Value]) -> Vec<Value> {
+        [path_parameters, self.queries.pretty.as_slice(), query].concat()
     }
 
     fn kind(&mut self, kind: &Kind) {
@@ -180,21 +180,21 @@ impl<'a, 'b> Maker<'a, 'b> {
         let collection = format!("{scope}/{}", kind.plural);
         let own = self.schemas.refer(&names_of(kind).0);
         let path = format!("{collection}/{{name}}");
-        let place = ResourcePath { kind, path, scoped, subresource: "", of: kind.gvk(), own };
-        self.lists(&place, &collection);
-        self.writes(&place, &collection);
-        self.object(&place, &kind.verbs);
+        let resource = ResourcePath { kind, path, scoped, subresource: "", of: kind.gvk(), own };
+        self.lists(&resource, &collection);
+        self.writes(&resource, &collection);
+        self.object(&resource, &kind.verbs);
         for subresource in &kind.subresources {
-            self.subresource(kind, subresource, &place.path, scoped);
+            self.subresource(kind, subresource, &resource.path, scoped);
         }
     }
 
     /// The list operations and the deprecated watch paths.
-    fn lists(&mut self, place: &ResourcePath<'_>, collection: &str) {
-        let ResourcePath { kind, path, scoped, of, .. } = place;
+    fn lists(&mut self, resource: &ResourcePath<'_>, collection: &str) {
+        let ResourcePath { kind, path, scoped, of, .. } = resource;
         let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
         // The collection paths, with their parts of the operation IDs.
-        let mut places = vec![(collection.to_owned(), *scoped, "", self.whose(kind.namespaced, None))];
+        let mut places = vec![(collection.to_owned(), *scoped, "", self.path_parameters(kind.namespaced, None))];
         if kind.namespaced {
             places.push((format!("/{}", kind.plural), "", "ForAllNamespaces", Vec::new()));
         }
@@ -202,13 +202,13 @@ impl<'a, 'b> Maker<'a, 'b> {
         if kind.has_verb("list") {
             let list = self.schemas.refer(&names_of(kind).1);
             let verbs = if is_watched { "list or watch" } else { "list" };
-            for (path, scoped, end, whose) in &places {
+            for (path, scoped, end, path_parameters) in &places {
                 let text = format!("{verbs} objects of kind {name}");
                 let get = Operation {
                     action: "list",
-                    parameters: self.with(whose, &self.queries.lists),
-                    answer: list.clone(),
-                    gives: self.forms.lists,
+                    parameters: self.with(path_parameters, &self.queries.lists),
+                    response_schema: list.clone(),
+                    produces: self.forms.lists,
                     ..self.operation("get", of, text, format!("list{part}{scoped}{name}{end}"))
                 };
                 self.put(path.clone(), get);
@@ -216,39 +216,40 @@ impl<'a, 'b> Maker<'a, 'b> {
         }
         if is_watched && self.forms.watches {
             let event = self.schemas.refer(&format!("{META}.WatchEvent"));
-            let watch = |maker: &mut Self, path: &str, action, whose: &[Value], text: String, id: String| {
-                let get = Operation {
-                    action,
-                    parameters: maker.with(whose, &maker.queries.lists),
-                    answer: event.clone(),
-                    gives: maker.forms.lists,
-                    ..maker.operation("get", of, text, id)
+            let watch =
+                |builder: &mut Self, path: &str, action, path_parameters: &[Value], text: String, id: String| {
+                    let get = Operation {
+                        action,
+                        parameters: builder.with(path_parameters, &builder.queries.lists),
+                        response_schema: event.clone(),
+                        produces: builder.forms.lists,
+                        ..builder.operation("get", of, text, id)
+                    };
+                    builder.put(format!("/watch{path}"), get);
                 };
-                maker.put(format!("/watch{path}"), get);
-            };
-            for (path, scoped, end, whose) in &places {
-                let text = format!("watch individual changes to a list of {name}. {OLD}.");
-                watch(self, path, "watchlist", whose, text, format!("watch{part}{scoped}{name}List{end}"));
+            for (path, scoped, end, path_parameters) in &places {
+                let text = format!("watch individual changes to a list of {name}. {DEPRECATED}.");
+                watch(self, path, "watchlist", path_parameters, text, format!("watch{part}{scoped}{name}List{end}"));
             }
-            let whose = self.whose(kind.namespaced, Some(name));
+            let path_parameters = self.path_parameters(kind.namespaced, Some(name));
             let text = format!(
-                "watch changes to an object of kind {name}. {OLD}, filtered to a single item with the 'fieldSelector' parameter."
+                "watch changes to an object of kind {name}. {DEPRECATED}, filtered to a single item with the 'fieldSelector' parameter."
             );
-            watch(self, path, "watch", &whose, text, format!("watch{part}{scoped}{name}"));
+            watch(self, path, "watch", &path_parameters, text, format!("watch{part}{scoped}{name}"));
         }
     }
 
     /// The create and delete operations.
-    fn writes(&mut self, place: &ResourcePath<'_>, collection: &str) {
-        let ResourcePath { kind, path, scoped, of, own, .. } = place;
+    fn writes(&mut self, resource: &ResourcePath<'_>, collection: &str) {
+        let ResourcePath { kind, path, scoped, of, own, .. } = resource;
         let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
-        let whose = self.whose(kind.namespaced, None);
+        let path_parameters = self.path_parameters(kind.namespaced, None);
         if kind.has_verb("create") {
             let post = Operation {
-                parameters: self.with(&whose, &self.queries.writes),
+                parameters: self.with(&path_parameters, &self.queries.writes),
                 body: Some(own.clone()),
-                answer: own.clone(),
-                codes: MADE,
+                response_schema: own.clone(),
+                codes: CREATED,
                 ..self.operation(
                     "post",
                     of,
@@ -264,9 +265,9 @@ impl<'a, 'b> Maker<'a, 'b> {
             let query: Vec<Value> = self.queries.deletes.iter().chain(lists).cloned().collect();
             let delete = Operation {
                 action: "deletecollection",
-                parameters: self.with(&whose, &query),
+                parameters: self.with(&path_parameters, &query),
                 body: Some(self.schemas.refer(DELETES)),
-                answer: self.schemas.refer(STATUS),
+                response_schema: self.schemas.refer(STATUS),
                 ..self.operation(
                     "delete",
                     of,
@@ -278,9 +279,9 @@ impl<'a, 'b> Maker<'a, 'b> {
         }
         if kind.has_verb("delete") {
             let delete = Operation {
-                parameters: self.with(&self.whose(kind.namespaced, Some(name)), &self.queries.deletes),
+                parameters: self.with(&self.path_parameters(kind.namespaced, Some(name)), &self.queries.deletes),
                 body: Some(self.schemas.refer(DELETES)),
-                answer: if kind.rules.returns_deleted { own.clone() } else { self.schemas.refer(STATUS) },
+                response_schema: if kind.rules.returns_deleted { own.clone() } else { self.schemas.refer(STATUS) },
                 codes: DELETED,
                 ..self.operation(
                     "delete",
@@ -294,28 +295,28 @@ impl<'a, 'b> Maker<'a, 'b> {
     }
 
     /// The read and update operations of an object or subresource.
-    fn object(&mut self, place: &ResourcePath<'_>, verbs: &[String]) {
-        let ResourcePath { kind, path, scoped, subresource, of, own } = place;
+    fn object(&mut self, resource: &ResourcePath<'_>, verbs: &[String]) {
+        let ResourcePath { kind, path, scoped, subresource, of, own } = resource;
         let has = |verb: &str| verbs.iter().any(|known| known == verb);
         let what = if subresource.is_empty() { String::new() } else { format!("{subresource} of ") };
         let part = names::operation_part(self.group, self.version);
         let end = format!("{part}{scoped}{}{}", kind.kind, names::subresource_part(subresource));
         let text = |verb: &str| format!("{verb} {what}the specified {}", kind.kind);
         let path = if subresource.is_empty() { path.clone() } else { format!("{path}/{subresource}") };
-        let whose = self.whose(kind.namespaced, Some(&of.kind));
+        let path_parameters = self.path_parameters(kind.namespaced, Some(&of.kind));
         if has("get") {
             let get = Operation {
-                parameters: self.with(&whose, &[]),
-                answer: own.clone(),
+                parameters: self.with(&path_parameters, &[]),
+                response_schema: own.clone(),
                 ..self.operation("get", of, text("read"), format!("read{end}"))
             };
             self.put(path.clone(), get);
         }
         if has("update") {
             let put = Operation {
-                parameters: self.with(&whose, &self.queries.writes),
+                parameters: self.with(&path_parameters, &self.queries.writes),
                 body: Some(own.clone()),
-                answer: own.clone(),
+                response_schema: own.clone(),
                 codes: PUT,
                 ..self.operation("put", of, text("replace"), format!("replace{end}"))
             };
@@ -323,10 +324,10 @@ impl<'a, 'b> Maker<'a, 'b> {
         }
         if has("patch") {
             let patch = Operation {
-                parameters: self.with(&whose, &self.queries.patches),
+                parameters: self.with(&path_parameters, &self.queries.patches),
                 body: Some(self.schemas.refer(&format!("{META}.Patch"))),
-                takes: self.forms.patches,
-                answer: own.clone(),
+                consumes: self.forms.patches,
+                response_schema: own.clone(),
                 codes: PUT,
                 ..self.operation("patch", of, text("partially update"), format!("patch{end}"))
             };
@@ -335,10 +336,10 @@ impl<'a, 'b> Maker<'a, 'b> {
         if has("create") && !subresource.is_empty() {
             let text = format!("create {subresource} of {}", names::one(&kind.kind));
             let post = Operation {
-                parameters: self.with(&whose, &self.queries.writes),
+                parameters: self.with(&path_parameters, &self.queries.writes),
                 body: Some(own.clone()),
-                answer: own.clone(),
-                codes: MADE,
+                response_schema: own.clone(),
+                codes: CREATED,
                 ..self.operation("post", of, text, format!("create{end}"))
             };
             self.put(path, post);
@@ -356,9 +357,9 @@ impl<'a, 'b> Maker<'a, 'b> {
             let text = format!("read log of the specified {}", kind.kind);
             let query = options(self.schemas, "io.k8s.api.core.v1.PodLogOptions");
             let get = Operation {
-                parameters: self.with(&self.whose(kind.namespaced, Some(&kind.kind)), &query),
-                answer: json!({"type": "string"}),
-                gives: &["text/plain", JSON, "application/yaml", "application/vnd.kubernetes.protobuf"],
+                parameters: self.with(&self.path_parameters(kind.namespaced, Some(&kind.kind)), &query),
+                response_schema: json!({"type": "string"}),
+                produces: &["text/plain", JSON, "application/yaml", "application/vnd.kubernetes.protobuf"],
                 ..self.operation("get", &of, text, format!("read{part}{scoped}{}Log", kind.kind))
             };
             return self.put(format!("{path}/log"), get);
@@ -370,8 +371,8 @@ impl<'a, 'b> Maker<'a, 'b> {
             format!("io.k8s.api.{package}.{}.{}", of.version, of.kind)
         };
         let own = self.schemas.refer(&type_name);
-        let place = ResourcePath { kind, path: path.to_owned(), scoped, subresource: &sub.name, of, own };
-        self.object(&place, &sub.verbs);
+        let resource = ResourcePath { kind, path: path.to_owned(), scoped, subresource: &sub.name, of, own };
+        self.object(&resource, &sub.verbs);
     }
 
     /// The connect operations. A proxy accepts any method and any subpath.
@@ -381,7 +382,7 @@ impl<'a, 'b> Maker<'a, 'b> {
         let methods = if is_proxy { METHODS } else { &METHODS[..2] };
         let part = names::operation_part(self.group, self.version);
         let end = format!("{scoped}{}{}", kind.kind, names::subresource_part(&sub.name));
-        let mut parameters = self.whose(kind.namespaced, Some(&of.kind));
+        let mut parameters = self.path_parameters(kind.namespaced, Some(&of.kind));
         parameters.extend(options(self.schemas, &format!("io.k8s.api.core.v1.{}", of.kind)));
         let mut places = vec![(path.to_owned(), "", parameters.clone())];
         if is_proxy {
@@ -396,8 +397,8 @@ impl<'a, 'b> Maker<'a, 'b> {
                 let connect = Operation {
                     action: "connect",
                     parameters: parameters.clone(),
-                    answer: json!({"type": "string"}),
-                    gives: ANY,
+                    response_schema: json!({"type": "string"}),
+                    produces: ANY,
                     ..self.operation(method, of, text, id)
                 };
                 self.put(path.clone(), connect);

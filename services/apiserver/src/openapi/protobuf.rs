@@ -270,23 +270,23 @@ mod tests {
     // Field numbers and types are those of OpenAPIv2.proto, encoded by hand.
 
     #[test]
-    fn a_type_is_a_message_of_texts() {
+    fn encodes_type_as_repeated_string() {
         assert_eq!(schema(&json!({"type": "string"})), b"\xb2\x01\x08\x0a\x06string");
     }
 
     #[test]
-    fn extensions_are_named_texts_in_yaml() {
+    fn encodes_extensions_as_named_yaml() {
         assert_eq!(schema(&json!({"x-a": [1]})), b"\xfa\x01\x0c\x0a\x03x-a\x12\x05\x12\x03[1]");
     }
 
     #[test]
-    fn any_other_property_is_a_schema_or_none() {
+    fn additional_properties_is_schema_or_boolean() {
         assert_eq!(schema(&json!({"additionalProperties": true})), b"\xaa\x01\x02\x10\x01");
         assert_eq!(schema(&json!({"additionalProperties": {"$ref": "r"}})), b"\xaa\x01\x05\x0a\x03\x0a\x01r");
     }
 
     #[test]
-    fn what_has_no_place_is_left_out() {
+    fn omits_unknown_fields() {
         assert_eq!(schema(&json!({"nullable": true, "required": 1, "format": 2})), b"");
     }
 }

@@ -17,18 +17,18 @@ pub(super) struct Root {
     id: String,
     /// The response type; `None` means a string.
     ty: Option<String>,
-    gives: &'static [&'static str],
+    produces: &'static [&'static str],
 }
 
 /// All roots, with those of API groups last.
 pub(super) fn all(kinds: &Registry) -> Vec<Root> {
-    let root = |key: &str, tag: &str, text: &'static str, id: &str, ty, gives: &'static [&'static str]| Root {
+    let root = |key: &str, tag: &str, text: &'static str, id: &str, ty, produces: &'static [&'static str]| Root {
         key: key.to_owned(),
         tag: tag.to_owned(),
         text,
         id: id.to_owned(),
         ty,
-        gives,
+        produces,
     };
     let meta = |name: &str| Some(format!("{META}.{name}"));
     let versions = "get available API versions";
@@ -72,9 +72,9 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
 impl Root {
     /// Adds the path and the types of its response.
     pub(super) fn add(self, schemas: &mut Schemas<'_>, paths: &mut Encoded) {
-        let answer = self.ty.map_or_else(|| json!({"type": "string"}), |ty| schemas.refer(&ty));
+        let response_schema = self.ty.map_or_else(|| json!({"type": "string"}), |ty| schemas.refer(&ty));
         // Requests for the issuer's documents declare no media types.
-        let takes: &[&str] = if answer.get("type").is_some() { &[] } else { self.gives };
+        let consumes: &[&str] = if response_schema.get("type").is_some() { &[] } else { self.produces };
         let get = Operation {
             method: "get",
             tag: self.tag,
@@ -84,9 +84,9 @@ impl Root {
             of: None,
             parameters: Vec::new(),
             body: None,
-            takes,
-            answer,
-            gives: self.gives,
+            consumes,
+            response_schema,
+            produces: self.produces,
             codes: OK,
         };
         let path: Value = operation::path(schemas.dialect(), vec![get]);

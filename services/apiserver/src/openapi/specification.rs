@@ -12,7 +12,7 @@ use super::encoded::Encoded;
 /// The part of an aggregated API server's document that covers one group version.
 #[derive(Debug)]
 pub(crate) struct Specification {
-    kept: CompressedDocument,
+    compressed: CompressedDocument,
 }
 
 // === impl Specification ===
@@ -37,7 +37,7 @@ impl Specification {
             }
         }
         let info = document.get_mut("info").map(Value::take).unwrap_or_default();
-        Self { kept: CompressedDocument::json(&json!({"definitions": needed, "info": info, "paths": paths})) }
+        Self { compressed: CompressedDocument::json(&json!({"definitions": needed, "info": info, "paths": paths})) }
     }
 
     /// Converts it to an `/openapi/v3` document.
@@ -49,12 +49,12 @@ impl Specification {
 
     /// An encoded document always decodes.
     fn document(&self) -> Value {
-        deep::from_slice(&self.kept.bytes()).unwrap_or_default()
+        deep::from_slice(&self.compressed.bytes()).unwrap_or_default()
     }
 
     /// Whether both have the same contents.
     pub(crate) fn is(&self, other: &Self) -> bool {
-        self.kept.hash == other.kept.hash
+        self.compressed.hash == other.compressed.hash
     }
 
     /// Its definitions and paths. Definitions whose names are already `taken` are omitted in favor of the existing
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_say_of_their_own_is_kept() {
+    fn extracts_an_aggregated_servers_own_paths() {
         let body = json!({"name": "body", "in": "body", "schema": {"$ref": "#/definitions/Options"}});
         let get = json!({"parameters": [{"$ref": "#/parameters/body-1"}], "responses": {"200": {"schema": {"$ref": "#/definitions/Flunder"}}}});
         let document = json!({

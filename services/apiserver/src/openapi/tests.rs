@@ -31,7 +31,7 @@ fn facts(value: &Value) -> Value {
 
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn schemas_are_upstreams() {
+fn schemas_match_upstream() {
     for (group, version) in group_versions(Registry::builtin()) {
         let key = names::document_key(&group, &version);
         let want = golden(&format!("openapi.v3/{}.json", key.replace('/', ".")));
@@ -46,7 +46,7 @@ fn schemas_are_upstreams() {
 /// Every description that is complete here matches Kubernetes'.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn texts_are_upstreams() {
+fn descriptions_match_upstream() {
     let want = golden("openapi.v3/apis.batch.v1.json");
     let got = v3("batch", "v1");
     for path in [
@@ -66,7 +66,7 @@ fn texts_are_upstreams() {
 
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn paths_are_upstreams() {
+fn paths_match_upstream() {
     for (group, version) in group_versions(Registry::builtin()) {
         let key = names::document_key(&group, &version);
         let want = golden(&format!("openapi.v3/{}.json", key.replace('/', ".")));
@@ -80,7 +80,7 @@ fn paths_are_upstreams() {
 
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn documents_of_other_paths_are_upstreams() {
+fn non_resource_documents_match_upstream() {
     for root in roots::all(Registry::builtin()) {
         let name = format!("openapi.v3/{}.json", root.key.replace('/', "."));
         let want = golden(&name);
@@ -91,14 +91,14 @@ fn documents_of_other_paths_are_upstreams() {
 
 #[test]
 fn the_index_names_every_document() {
-    let index: Value = serde_json::from_slice(&api().make_index().it.body).unwrap();
+    let index: Value = serde_json::from_slice(&api().make_index().value.body).unwrap();
     let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().unwrap();
     assert!(url.starts_with("/openapi/v3/apis/apps/v1?hash="), "{url}");
     assert!(index["paths"]["api/v1"].is_object());
 }
 
 #[test]
-fn operations_say_what_kubectl_looks_for() {
+fn operations_have_what_kubectl_needs() {
     let got = v3("apps", "v1");
     let patch = &got["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     assert_eq!(patch["operationId"], "patchAppsV1NamespacedDeployment");
@@ -109,9 +109,9 @@ fn operations_say_what_kubectl_looks_for() {
 
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
-fn swagger_is_upstreams() {
+fn swagger_matches_upstream() {
     let whole = api().make_whole(Form::Json);
-    let got: Value = serde_json::from_slice(&whole.it.kept.bytes()).unwrap();
+    let got: Value = serde_json::from_slice(&whole.value.compressed.bytes()).unwrap();
     let mut want = golden("openapi.v2.json");
     // Kubernetes also lists these as kinds of versions that it does not serve.
     let served = group_versions(Registry::builtin());

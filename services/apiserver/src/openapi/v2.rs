@@ -24,7 +24,7 @@ pub(super) enum Form {
 
 /// The document.
 pub(super) struct Whole {
-    pub(super) kept: CompressedDocument,
+    pub(super) compressed: CompressedDocument,
     builtin: Arc<Builtin>,
     customs: BTreeMap<(GroupVersionResource, i64), Parts>,
 }
@@ -67,7 +67,7 @@ impl Whole {
             }
             Form::Protobuf => PROTOBUF,
         };
-        Self { kept: CompressedDocument::of(content_type, &parts), builtin, customs }
+        Self { compressed: CompressedDocument::of(content_type, &parts), builtin, customs }
     }
 }
 

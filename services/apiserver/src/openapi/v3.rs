@@ -28,7 +28,7 @@ struct Document {
     of: Vec<(GroupVersionResource, i64)>,
     /// The aggregated API server's document, if this one was converted from it.
     from: Option<Arc<Specification>>,
-    kept: CompressedDocument,
+    compressed: CompressedDocument,
 }
 
 /// The fields are in encoding order.
@@ -63,8 +63,8 @@ impl Index {
             let is_same = |known: &&Arc<Document>| known.from.is_none() && known.of == of;
             let known = before.and_then(|before| before.documents.get(&key)).filter(is_same);
             let document = known.cloned().unwrap_or_else(|| {
-                let kept = CompressedDocument::json(&document(&group, &version, &customs));
-                Arc::new(Document { of, from: None, kept })
+                let compressed = CompressedDocument::json(&document(&group, &version, &customs));
+                Arc::new(Document { of, from: None, compressed })
             });
             listed.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
             documents.insert(key, document);
@@ -73,7 +73,11 @@ impl Index {
             let key = root.key.clone();
             let known = before.and_then(|before| before.documents.get(&key)).cloned();
             let document = known.unwrap_or_else(|| {
-                Arc::new(Document { of: Vec::new(), from: None, kept: CompressedDocument::json(&other_document(root)) })
+                Arc::new(Document {
+                    of: Vec::new(),
+                    from: None,
+                    compressed: CompressedDocument::json(&other_document(root)),
+                })
             });
             listed.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
             documents.insert(key, document);
@@ -103,7 +107,7 @@ impl Index {
 
     /// The document of a group and version, by its key.
     pub(super) fn get(&self, key: &str) -> Option<&CompressedDocument> {
-        Some(&self.documents.get(key)?.kept)
+        Some(&self.documents.get(key)?.compressed)
     }
 }
 
@@ -112,11 +116,11 @@ impl Index {
 impl Document {
     /// The document for a server that has no v3 document of its own.
     fn converted(specification: &Arc<Specification>) -> Self {
-        Self { of: Vec::new(), from: Some(specification.clone()), kept: specification.converted() }
+        Self { of: Vec::new(), from: Some(specification.clone()), compressed: specification.converted() }
     }
 
     fn url(&self, key: &str) -> String {
-        format!("{PREFIX}/{key}?hash={}", self.kept.hash)
+        format!("{PREFIX}/{key}?hash={}", self.compressed.hash)
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Endpoint<'a> {
     /// Whether the address comes from an API object, and so must not be a loopback or link-local address.
     pub(crate) foreign: bool,
     /// The connection timeout.
-    pub(crate) patience: Duration,
+    pub(crate) connect_timeout: Duration,
     /// The server name to verify and the TLS configuration; `None` for plaintext.
     pub(crate) tls: Option<(&'a str, Arc<ClientConfig>)>,
 }
@@ -64,8 +64,8 @@ impl Endpoint<'_> {
         body: Body,
     ) -> Result<Response<Incoming>, Status> {
         let Self { host, port, .. } = self;
-        let failed = |what: &str, why: &dyn std::fmt::Display| {
-            Status::internal(format!("error dialing backend: {what} {host}:{port}: {why}"))
+        let failed = |what: &str, reason: &dyn std::fmt::Display| {
+            Status::internal(format!("error dialing backend: {what} {host}:{port}: {reason}"))
         };
         let dial = async || -> std::io::Result<Option<TcpStream>> {
             // Dial the addresses that were checked, since a name may resolve differently the next time.
@@ -75,32 +75,32 @@ impl Endpoint<'_> {
             }
             TcpStream::connect(&*addresses).await.map(Some)
         };
-        let stream = match timeout(self.patience, dial()).await {
+        let stream = match timeout(self.connect_timeout, dial()).await {
             Ok(Ok(None)) => return Err(Status::bad_request("address not allowed")),
             Ok(Ok(Some(stream))) => stream,
-            Ok(Err(why)) => return Err(failed("dial tcp", &why)),
+            Ok(Err(reason)) => return Err(failed("dial tcp", &reason)),
             Err(_) => return Err(failed("dial tcp", &"i/o timeout")),
         };
         let _ = stream.set_nodelay(true);
         let uri: Uri = path_and_query
             .parse()
-            .map_err(|why| Status::bad_request(format!("invalid path {}: {why}", quote(path_and_query))))?;
+            .map_err(|reason| Status::bad_request(format!("invalid path {}: {reason}", quote(path_and_query))))?;
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
-        let named = authority(host, *port).parse().map_err(|why| failed("host", &why))?;
+        let named = authority(host, *port).parse().map_err(|reason| failed("host", &reason))?;
         request.headers_mut().entry(http::header::HOST).or_insert(named);
         let Some((name, config)) = &self.tls else {
-            return exchange(TokioIo::new(stream), request).await.map_err(|why| failed("http", &why));
+            return exchange(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason));
         };
-        let name = ServerName::try_from((*name).to_owned()).map_err(|why| failed("tls", &why))?;
+        let name = ServerName::try_from((*name).to_owned()).map_err(|reason| failed("tls", &reason))?;
         let handshake = TlsConnector::from(config.clone()).connect(name, stream);
-        let stream = match timeout(self.patience, handshake).await {
-            Ok(done) => done.map_err(|why| failed("tls", &why))?,
+        let stream = match timeout(self.connect_timeout, handshake).await {
+            Ok(done) => done.map_err(|reason| failed("tls", &reason))?,
             Err(_) => return Err(failed("tls", &"i/o timeout")),
         };
-        exchange(TokioIo::new(stream), request).await.map_err(|why| failed("http", &why))
+        exchange(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason))
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_and_its_links_are_not_for_others() {
+    fn rejects_loopback_and_link_local_addresses() {
         for address in [
             "127.0.0.1",
             "127.9.9.9",

@@ -28,7 +28,7 @@ pub(crate) struct ServiceReference {
 
 /// The cached cluster state that determines how a Service is reached.
 #[derive(Clone)]
-pub(crate) struct Way {
+pub(crate) struct Routing {
     /// The Service, if it exists.
     pub(crate) service: Option<Arc<Stored>>,
     /// Its EndpointSlices.
@@ -54,16 +54,16 @@ impl ServiceReference {
 
     /// Returns the Service's current routing state.
     #[must_use]
-    pub(crate) fn way(&self, reader: &dyn Reader) -> Way {
+    pub(crate) fn routing(&self, reader: &dyn Reader) -> Routing {
         let kind = Registry::builtin().by_resource("", "v1", "services");
         let service = kind.and_then(|kind| reader.get(&kind, &self.namespace, &self.name));
-        Way { service, slices: reader.slices(&self.namespace, &self.name) }
+        Routing { service, slices: reader.slices(&self.namespace, &self.name) }
     }
 
     /// Returns the host and port of any ready endpoint, of the Service's first family if it has two.
     pub(crate) fn locate(&self, reader: &dyn Reader) -> Result<(String, u16), Status> {
-        let (way, name, port) = (self.way(reader), quote(&self.name), self.port);
-        let Some(service) = way.service else {
+        let (routing, name, port) = (self.routing(reader), quote(&self.name), self.port);
+        let Some(service) = routing.service else {
             return Err(Status::not_found(&GroupResource::new("", "service"), &self.name));
         };
         let service = service.value();
@@ -75,7 +75,7 @@ impl ServiceReference {
             return Err(Status::service_unavailable(format!("no service port {port} found for service {name}")));
         };
         let mut found: Vec<(bool, String, u16)> = Vec::new();
-        for slice in &way.slices {
+        for slice in &routing.slices {
             let slice = slice.value();
             let other_family = slice["addressType"] != spec["ipFamilies"][0];
             for (endpoint, port) in ready(&slice, tree::text(known, &["name"])) {
@@ -118,7 +118,7 @@ mod tests {
 
     /// The messages are those of upstream's `ResolveEndpoint`.
     #[test]
-    fn a_service_is_where_a_ready_endpoint_is() {
+    fn resolves_a_service_to_a_ready_endpoint() {
         let ports = json!([{"name": "https", "port": 443}, {"port": 80}]);
         let spec = json!({"type": "ClusterIP", "ipFamilies": ["IPv4"], "ports": ports});
         let away = json!({"addresses": ["10.0.0.1"], "conditions": {"ready": false}});

@@ -64,17 +64,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_may_vouch_for_itself() {
-        let made = || rcgen::generate_simple_self_signed(["api.a.svc".to_owned()]).unwrap().cert;
-        let (own, other) = (made(), made());
+    fn trusts_a_certificate_in_the_bundle() {
+        let created = || rcgen::generate_simple_self_signed(["api.a.svc".to_owned()]).unwrap().cert;
+        let (own, other) = (created(), created());
         let trusting = verifier(own.pem().as_bytes()).unwrap();
-        let is_believed = |certificate: &rcgen::Certificate, name: &str| {
+        let is_trusted = |certificate: &rcgen::Certificate, name: &str| {
             let name = ServerName::try_from(name.to_owned()).unwrap();
             trusting.verify_server_cert(certificate.der(), &[], &name, &[], UnixTime::now()).is_ok()
         };
-        assert!(is_believed(&own, "api.a.svc"));
-        assert!(!is_believed(&own, "other.a.svc"));
-        assert!(!is_believed(&other, "api.a.svc"));
+        assert!(is_trusted(&own, "api.a.svc"));
+        assert!(!is_trusted(&own, "other.a.svc"));
+        assert!(!is_trusted(&other, "api.a.svc"));
         assert!(verifier(b"no certificate").unwrap_err().contains("unable to parse bytes as PEM block"));
     }
 }

@@ -81,18 +81,18 @@ impl Change for Configuration<'_> {
         let applied = manager.apply(live, &self.wanted).await?;
         match self.options.validation {
             Validation::Strict if !self.duplicates.is_empty() => {
-                let why = self.duplicates.join(", ");
-                let why = format!("error strict decoding patch: error converting YAML to JSON: {why}");
-                return Err(Status::bad_request(why));
+                let reason = self.duplicates.join(", ");
+                let reason = format!("error strict decoding patch: error converting YAML to JSON: {reason}");
+                return Err(Status::bad_request(reason));
             }
             Validation::Warn => self.duplicates.iter().for_each(|text| self.context.warn(text.clone())),
             Validation::Strict | Validation::Ignore => {}
         }
         let uid = meta::uid(&self.wanted);
         if old.is_none() && !uid.is_empty() {
-            let why =
+            let reason =
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
-            return Err(Status::conflict(&self.target.resource(), &self.target.name, why));
+            return Err(Status::conflict(&self.target.resource(), &self.target.name, reason));
         }
         let empties = Empties::of(kind, &applied);
         let (mut value, _) = decode::restore(kind, applied, Strictness::Ignore)?;

@@ -38,8 +38,8 @@ impl Engine {
         if let (Some((_, old)), Some(new)) = (old, new)
             && !changes_intent(old, new)
         {
-            let kept = before.copied().unwrap_or_default();
-            (cause.intent, cause.intent_time) = (kept.intent, kept.intent_time);
+            let retained = before.copied().unwrap_or_default();
+            (cause.intent, cause.intent_time) = (retained.intent, retained.intent_time);
         }
         Some(cause)
     }

@@ -5,16 +5,16 @@
 use trireme_machinery::status::Status;
 use trireme_telemetry::Cause;
 
-use super::Answer;
+use super::ApiResponse;
 use super::engine::{Engine, method_not_allowed};
-use crate::contract::{Body, Context, RawAnswer, Request};
+use crate::contract::{Body, Context, RawResponse, Request};
 use crate::storage::changes::{Decoder, Reader};
 use crate::storage::{Transaction, author};
 
 pub(super) const GROUP: &str = "feed.trireme.dev";
 
 impl Engine {
-    pub(super) async fn read_change_feed(&self, context: &Context, request: &Request) -> Result<Answer, Status> {
+    pub(super) async fn read_change_feed(&self, context: &Context, request: &Request) -> Result<ApiResponse, Status> {
         let info = &request.info;
         if !self.change_feed {
             let mut status = Status::unknown_resource();
@@ -28,7 +28,7 @@ impl Engine {
         if info.verb != "list" {
             return Err(method_not_allowed());
         }
-        let decoder = Decoder { root: &self.root, cache: &self.cache, sealing: &self.sealing };
+        let decoder = Decoder { root: &self.root, cache: &self.cache, encryption: &self.encryption };
         let reader = Reader { client: &self.client, decoder, deadline: context.deadline };
         let text = |name| request.param(name).unwrap_or_default();
         let page = match info.resource.as_str() {
@@ -38,7 +38,7 @@ impl Engine {
             }
             _ => return Err(Status::unknown_resource()),
         };
-        Ok(Answer::Raw(RawAnswer {
+        Ok(ApiResponse::Raw(RawResponse {
             code: 200,
             content_type: "application/json".to_owned(),
             headers: Vec::new(),

@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{fields, labels, meta, time, tree};
 
 use super::engine::{Engine, Target};
-use super::{Answer, ListAnswer, ObjectAnswer, ObjectBody};
+use super::{ApiResponse, ListResponse, ObjectBody, ObjectResponse};
 use crate::contract::{Context, Request};
 use crate::input::options::ListOptions;
 use crate::storage::codec::Codec;
@@ -37,11 +37,15 @@ impl Engine {
         context: &Context,
         target: &Target,
         request: &Request,
-    ) -> Result<Answer, Status> {
+    ) -> Result<ApiResponse, Status> {
         let (kind, mut statuses) = (target.kind.clone(), self.check_components(context).await?.into_iter());
         if request.info.verb == "get" {
             let status = statuses.find(|status| meta::name(status) == target.name).ok_or_else(|| target.not_found())?;
-            return Ok(Answer::Object(ObjectAnswer { code: 200, kind: Some(kind), object: ObjectBody::Value(status) }));
+            return Ok(ApiResponse::Object(ObjectResponse {
+                code: 200,
+                kind: Some(kind),
+                object: ObjectBody::Value(status),
+            }));
         }
         let options = ListOptions::read(request)?;
         let bad = |error: trireme_machinery::Error| Status::bad_request(error.to_string());
@@ -54,8 +58,8 @@ impl Engine {
             .filter(|status| is_selected(meta::name(status)))
             .map(|status| Arc::new(codec.make(meta::name(&status), &status, revision, None)))
             .collect();
-        let list = ListAnswer { kind, items, revision, continue_token: String::new(), remaining: None, shards: None };
-        Ok(Answer::List(Box::new(list)))
+        let list = ListResponse { kind, items, revision, continue_token: String::new(), remaining: None, shards: None };
+        Ok(ApiResponse::List(Box::new(list)))
     }
 
     async fn check_components(&self, context: &Context) -> Result<Vec<Value>, Status> {

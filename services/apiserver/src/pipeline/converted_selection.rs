@@ -43,16 +43,20 @@ impl UnfilteredEvents {
     }
 
     /// Returns the matching events, converted to the requested version, and how each affects the selection.
-    pub(super) async fn judge(&self, converter: &Converter, kind: &Arc<Kind>) -> Result<Vec<(Change, Event)>, Status> {
+    pub(super) async fn filter_converted(
+        &self,
+        converter: &Converter,
+        kind: &Arc<Kind>,
+    ) -> Result<Vec<(Change, Event)>, Status> {
         let objects = self.events.iter().flat_map(|event| iter::once(&event.object).chain(&event.previous));
         let mut converted = versions::in_version(converter, kind, objects.cloned().collect()).await?.into_iter();
-        let mut judged = Vec::new();
+        let mut matching = Vec::new();
         for event in &self.events {
             let Some(object) = converted.next() else { break };
             let previous = event.previous.as_ref().and_then(|_| converted.next());
             let event = Event::new(event.revision, object, previous, event.deleted);
-            judged.extend(self.selection.change(&event).map(|change| (change, event)));
+            matching.extend(self.selection.change(&event).map(|change| (change, event)));
         }
-        Ok(judged)
+        Ok(matching)
     }
 }

@@ -5,7 +5,7 @@
 
 use trireme_machinery::status::{Details, Status};
 
-use super::Answer;
+use super::ApiResponse;
 use super::engine::{Engine, Target};
 use super::update::invalid_object;
 use crate::auth::Attributes;
@@ -25,11 +25,11 @@ impl Engine {
         context: &Context,
         target: &Target,
         dry_run: bool,
-    ) -> Result<Answer, Status> {
+    ) -> Result<ApiResponse, Status> {
         context.annotate(ANNOTATION, "");
         self.may_delete_corrupt(context, target).await?;
         let key = self.key(&target.kind, &target.namespace, &target.name);
-        let conflict = |why: &str| Status::conflict(&target.resource(), &target.name, invalid_object(&key, why));
+        let conflict = |reason: &str| Status::conflict(&target.resource(), &target.name, invalid_object(&key, reason));
         let codec = self.codec(&target.kind)?;
         let (found, _) = self.client.get(&key, context.deadline).await?;
         let found = found.ok_or_else(|| target.not_found())?;
@@ -50,7 +50,7 @@ impl Engine {
         let details = Details { name: target.name.clone(), kind: target.kind.kind.clone(), ..Details::default() };
         let mut status = Status::success(Some(details));
         status.code = 200;
-        Ok(Answer::Status(Box::new(status)))
+        Ok(ApiResponse::Status(Box::new(status)))
     }
 
     async fn may_delete_corrupt(&self, context: &Context, target: &Target) -> Result<(), Status> {
@@ -62,10 +62,10 @@ impl Engine {
         if decision.allowed() {
             return Ok(());
         }
-        let why = match decision.error {
+        let reason = match decision.error {
             Some(error) => format!("error while checking permission for \"{VERB}\", {error}"),
             None => format!("not permitted to do \"{VERB}\", reason: {}", decision.reason),
         };
-        Err(Status::forbidden(&target.resource(), &target.name, why))
+        Err(Status::forbidden(&target.resource(), &target.name, reason))
     }
 }

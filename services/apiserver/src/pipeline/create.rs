@@ -14,11 +14,11 @@ use super::versions::dry_run_result;
 use super::writing::Writing;
 use crate::admission::Operation;
 use crate::auth::Attributes;
-use crate::contract::{Companions, Context};
+use crate::contract::{Context, LinkedWrites};
 use crate::input::options::WriteOptions;
 
-/// How many times a generated name or a companion's allocation is attempted.
-const TRIES: usize = 8;
+/// How many times a generated name or a linked write's allocation is attempted.
+const MAX_ATTEMPTS: usize = 8;
 
 impl Engine {
     /// Creates a decoded and defaulted object.
@@ -40,21 +40,21 @@ impl Engine {
             options: options.object("CreateOptions"),
             dry_run: options.dry_run,
             admit,
-            sheds_managers: !options.owned,
+            may_drop_managers: !options.owned,
             sent: Default::default(),
         };
-        let may_be_tried_again = meta::name(&object).is_empty() || self.companions_for(&target.kind)?.is_some();
+        let may_be_tried_again = meta::name(&object).is_empty() || self.linked_writes_for(&target.kind)?.is_some();
         if !may_be_tried_again {
             return self.try_create(&write, object, options).await?;
         }
-        let mut refusal = None;
-        for _ in 0..TRIES {
+        let mut rejection = None;
+        for _ in 0..MAX_ATTEMPTS {
             match self.try_create(&write, object.clone(), options).await? {
                 Ok(created) => return Ok(created),
-                Err(again) => refusal = Some(again),
+                Err(again) => rejection = Some(again),
             }
         }
-        Err(refusal.unwrap_or_else(|| Status::internal("no try was made")))
+        Err(rejection.unwrap_or_else(|| Status::internal("the create was not attempted")))
     }
 
     /// Makes one attempt. The inner error is retryable.
@@ -75,7 +75,7 @@ impl Engine {
         let generated = name(&mut object);
         wipe_system_fields(&mut object);
         fill_system_fields(&mut object, context);
-        let companions = write.judge(&mut object, None).await?;
+        let linked_writes = write.validate(&mut object, None).await?;
 
         let name = meta::name(&object).to_owned();
         let key = self.key(&target.kind, &target.namespace, &name);
@@ -88,18 +88,18 @@ impl Engine {
         }
         // The resourceVersion must be unset only when the object is written. A non-numeric one counts as unset.
         if meta::revision(&object) != 0 {
-            let why = "resourceVersion should not be set on objects to be created";
-            return Err(Status::failure(500, Reason::Unknown, why));
+            let reason = "resourceVersion should not be set on objects to be created";
+            return Err(Status::failure(500, Reason::Unknown, reason));
         }
         // The CRD may have been finalized during admission, which can take seconds.
         self.check_defined(target, &name)?;
-        match write.persist(&key, None, Some(object), companions).await? {
-            Committed::Done(stored) => Ok(Ok(self.answer(&target.kind, stored).await?)),
+        match write.persist(&key, None, Some(object), linked_writes).await? {
+            Committed::Done(stored) => Ok(Ok(self.response_object(&target.kind, stored).await?)),
             Committed::Moved(_) if generated => Ok(Err(exists(target, &name, generated))),
             Committed::Moved(_) => Err(exists(target, &name, generated)),
-            Committed::CompanionTaken(key) => {
-                let why = format!("{key} was taken at the same time; please try again");
-                Ok(Err(Status::conflict(&target.resource(), &name, why)))
+            Committed::LinkedKeyExists(key) => {
+                let reason = format!("{key} was taken at the same time; please try again");
+                Ok(Err(Status::conflict(&target.resource(), &name, reason)))
             }
         }
     }
@@ -112,8 +112,8 @@ impl Engine {
         }
         let now = self.kinds().by_resource(&kind.group, &kind.version, &kind.plural);
         if now.ok_or_else(Status::unknown_resource)?.is_terminating() {
-            let why = "create not allowed while custom resource definition is terminating";
-            return Err(Status::forbidden(&target.resource(), name, why));
+            let reason = "create not allowed while custom resource definition is terminating";
+            return Err(Status::forbidden(&target.resource(), name, reason));
         }
         Ok(())
     }
@@ -128,10 +128,13 @@ impl Engine {
         self.parts()?.authorizer.require(context, &attributes).await
     }
 
-    /// The companions of a kind, if it has any.
-    pub(crate) fn companions_for(&self, kind: &trireme_kinds::Kind) -> Result<Option<Arc<dyn Companions>>, Status> {
+    /// The provider of a kind's linked writes, if it has one.
+    pub(crate) fn linked_writes_for(
+        &self,
+        kind: &trireme_kinds::Kind,
+    ) -> Result<Option<Arc<dyn LinkedWrites>>, Status> {
         let key = (kind.group.clone(), kind.plural.clone());
-        Ok(self.parts()?.companions.get(&key).cloned())
+        Ok(self.parts()?.linked_writes.get(&key).cloned())
     }
 }
 

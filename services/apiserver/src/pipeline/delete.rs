@@ -14,11 +14,11 @@ use super::ObjectBody;
 use super::deletion::{Plan, plan};
 use super::engine::{Engine, Target};
 use super::mutation::Admit;
-use super::read::ListAnswer;
+use super::read::ListResponse;
 use super::writing::{Base, Old, Tried, Writing};
 use crate::admission::Operation;
 use crate::contract::{Context, Stored};
-use crate::error::overdue;
+use crate::error::timed_out;
 use crate::input::delete_options::DeleteOptions;
 use crate::input::options::ListOptions;
 
@@ -51,7 +51,7 @@ impl Engine {
             options: options.object(),
             dry_run: options.dry_run,
             admit,
-            sheds_managers: false,
+            may_drop_managers: false,
             sent: Default::default(),
         };
         let key = self.key(&target.kind, &target.namespace, &target.name);
@@ -61,10 +61,10 @@ impl Engine {
             base = match self.try_delete(&write, &key, stored, options).await {
                 Ok(Ok(deleted)) => return Ok(deleted),
                 Ok(Err(moved)) => moved,
-                Err(refusal) => write.newer(&key, &base, refusal).await?,
+                Err(rejection) => write.newer(&key, &base, rejection).await?,
             };
         }
-        Err(overdue())
+        Err(timed_out())
     }
 
     async fn try_delete(
@@ -84,10 +84,10 @@ impl Engine {
             Plan::Remove(last) => {
                 return Ok(self.remove(write, key, (stored, &old), last).await?.map(|gone| (gone, true)));
             }
-            Plan::Wait => self.answer(kind, stored.clone()).await?,
+            Plan::Wait => self.response_object(kind, stored.clone()).await?,
             Plan::Mark(new) if options.dry_run => ObjectBody::Value(new),
             Plan::Mark(new) => match write.replace(key, (stored, &old), Some(new), Vec::new()).await? {
-                Ok(marked) => self.answer(kind, marked).await?,
+                Ok(marked) => self.response_object(kind, marked).await?,
                 Err(moved) => return Ok(Err(moved)),
             },
         };
@@ -106,8 +106,8 @@ impl Engine {
             }
         }
         let old = marked.as_deref().map_or(old, |marked| (marked, &last));
-        let companions = self.companions_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default();
-        let removed = match (write.replace(key, old, None, companions).await?, marked) {
+        let linked_writes = self.linked_writes_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default();
+        let removed = match (write.replace(key, old, None, linked_writes).await?, marked) {
             (Ok(removed), _) => removed,
             // Another client saw the mark and removed it first. Any object that now has this name is a different one.
             (Err(Base { stored, .. }), Some(marked)) if stored.as_ref().is_none_or(|now| now.uid != marked.uid) => {
@@ -128,28 +128,28 @@ impl Engine {
         list: &ListOptions,
         options: &DeleteOptions,
         admit: Admit,
-    ) -> Result<ListAnswer, Status> {
-        let answer = self.list_objects(context, target, list).await?;
-        let mut waiting = answer.items.iter();
-        let mut under_way = FuturesUnordered::new();
+    ) -> Result<ListResponse, Status> {
+        let response = self.list_objects(context, target, list).await?;
+        let mut waiting = response.items.iter();
+        let mut in_flight = FuturesUnordered::new();
         let mut failure = None;
         loop {
-            while failure.is_none() && under_way.len() < self.delete_workers {
+            while failure.is_none() && in_flight.len() < self.delete_workers {
                 let Some(item) = waiting.next() else { break };
                 let one = Target {
                     kind: target.kind.clone(),
                     namespace: item.namespace.to_string(),
                     name: item.name.to_string(),
                 };
-                under_way.push(async move { self.delete_object(context, &one, options, admit).await });
+                in_flight.push(async move { self.delete_object(context, &one, options, admit).await });
             }
-            match under_way.next().await {
+            match in_flight.next().await {
                 None => break,
                 Some(Err(status)) if !status.is_not_found() => failure = failure.or(Some(status)),
                 Some(_) => {}
             }
         }
-        failure.map_or(Ok(answer), Err)
+        failure.map_or(Ok(response), Err)
     }
 }
 
@@ -178,21 +178,21 @@ pub(crate) fn check_preconditions(kind: &Kind, old: &Value, options: &DeleteOpti
     // Upstream uses the kind here, although it uses the resource elsewhere.
     let resource = GroupResource::new(&*kind.group, &*kind.kind);
     if let Some(uid) = options.uid.as_deref().filter(|uid| *uid != meta::uid(old)) {
-        let why = format!(
+        let reason = format!(
             "the UID in the precondition ({uid}) does not match the UID in record ({}). The object might have been \
              deleted and then recreated",
             meta::uid(old)
         );
-        return Err(Status::conflict(&resource, meta::name(old), why));
+        return Err(Status::conflict(&resource, meta::name(old), reason));
     }
     if let Some(version) = options.resource_version.as_deref().filter(|version| *version != meta::resource_version(old))
     {
-        let why = format!(
+        let reason = format!(
             "the ResourceVersion in the precondition ({version}) does not match the ResourceVersion in record ({}). \
              The object might have been modified",
             meta::resource_version(old)
         );
-        return Err(Status::conflict(&resource, meta::name(old), why));
+        return Err(Status::conflict(&resource, meta::name(old), reason));
     }
     Ok(())
 }
@@ -209,9 +209,9 @@ mod tests {
         let object = json!({"metadata": {"name": "a", "uid": "u", "resourceVersion": "7"}});
         let options = DeleteOptions { uid: Some("v".to_owned()), ..DeleteOptions::default() };
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
-        let refusal = check_preconditions(&kind, &object, &options).unwrap_err();
+        let rejection = check_preconditions(&kind, &object, &options).unwrap_err();
         assert!(
-            refusal
+            rejection
                 .message
                 .starts_with("Operation cannot be fulfilled on ConfigMap \"a\": the UID in the precondition (v)")
         );

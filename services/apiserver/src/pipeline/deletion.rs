@@ -8,7 +8,7 @@ use trireme_machinery::meta::{self, FOREGROUND, ORPHAN};
 use crate::input::delete_options::{DeleteOptions, Propagation};
 
 /// The maximum Go duration in seconds: 292 years. A longer grace period is clamped to it; upstream's overflows.
-const LONGEST: i64 = i64::MAX / 1_000_000_000;
+const MAX_GRACE_SECONDS: i64 = i64::MAX / 1_000_000_000;
 
 /// The effect of a deletion on one version of an object.
 #[derive(Debug, PartialEq)]
@@ -86,7 +86,7 @@ fn grace(kind: &Kind, old: &Value, requested: Option<i64>, now: Timestamp) -> Gr
 }
 
 fn shift(at: Timestamp, seconds: i64) -> Timestamp {
-    at.checked_add(SignedDuration::from_secs(seconds.clamp(-LONGEST, LONGEST))).unwrap_or(at)
+    at.checked_add(SignedDuration::from_secs(seconds.clamp(-MAX_GRACE_SECONDS, MAX_GRACE_SECONDS))).unwrap_or(at)
 }
 
 /// Sets the garbage collector finalizer that the options request, falling back to the object's and then to the kind's
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn dependents_decide_on_finalizers() {
+    fn propagation_policy_sets_finalizers() {
         let object = json!({"metadata": {"name": "a", "generation": 3}});
         assert_eq!(delete("deployments", &object, json!({}), 5), Plan::Remove(object.clone()));
         assert_eq!(delete("events", &object, foreground(), 5), Plan::Remove(object.clone()));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grace_is_only_shortened_and_never_into_the_past() {
+    fn grace_period_only_shortens_and_never_into_the_past() {
         let pod = marked(delete("pods", &pod(), within(60), 100));
         assert_eq!(ends(&pod), (160, Some(60)));
         assert_eq!(delete("pods", &pod, within(60), 120), Plan::Wait);
@@ -173,15 +173,15 @@ mod tests {
     }
 
     #[test]
-    fn any_number_is_a_grace() {
+    fn accepts_any_grace_period() {
         assert_eq!(ends(&marked(delete("pods", &pod(), within(i64::MIN), 100))), (101, Some(1)));
         let pod = marked(delete("pods", &pod(), within(i64::MAX), 100));
-        assert_eq!(ends(&pod), (100 + LONGEST, Some(i64::MAX)));
+        assert_eq!(ends(&pod), (100 + MAX_GRACE_SECONDS, Some(i64::MAX)));
         assert_eq!(ends(&marked(delete("pods", &pod, within(30), 120))), (130, Some(30)));
     }
 
     #[test]
-    fn a_grace_of_nothing_is_not_waited_for() {
+    fn zero_grace_period_does_not_wait() {
         let pod = marked(delete("pods", &pod(), foreground(), 100));
         assert_eq!(ends(&pod), (100, Some(0)));
         assert!(matches!(delete("pods", &pod, json!({"propagationPolicy": "Background"}), 101), Plan::Remove(_)));

@@ -17,10 +17,10 @@ use super::grace;
 use super::mutation::{self, Admit};
 use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
-use super::update::{Change, Put, check_place};
-use super::{Answer, ObjectAnswer, ObjectBody};
+use super::update::{Change, Put, check_identity};
+use super::{ApiResponse, ObjectBody, ObjectResponse};
 use super::{change_feed, component_status};
-use crate::contract::{Body, Context, RawAnswer, Request};
+use crate::contract::{Body, Context, RawResponse, Request};
 use crate::input::decode;
 use crate::input::delete_options::DeleteOptions;
 use crate::input::options::{self, ListOptions, WriteOptions};
@@ -29,17 +29,17 @@ use crate::input::options::{self, ListOptions, WriteOptions};
 
 impl Engine {
     /// Executes a request that has been authenticated and authorized.
-    pub(crate) async fn dispatch(&self, context: &Context, request: &Request) -> Result<Answer, Status> {
+    pub(crate) async fn dispatch(&self, context: &Context, request: &Request) -> Result<ApiResponse, Status> {
         let info = &request.info;
         let parts = self.parts()?;
         if !info.is_resource {
-            return self.outside(request).await;
+            return self.serve_non_resource(request).await;
         }
         // The REST endpoint proxies such requests itself.
-        if parts.handler.is_elsewhere(&info.path) {
+        if parts.handler.is_aggregated(&info.path) {
             return Err(Status::unknown_resource().with_cause(
                 cause::SERVED_ELSEWHERE,
-                "another API server answers",
+                "the path is served by an aggregated API server",
                 "",
             ));
         }
@@ -55,8 +55,8 @@ impl Engine {
         if component_status::is_kind(&target.kind) {
             return self.component_statuses(context, &target, request).await;
         }
-        let beside = !info.subresource.is_empty() && info.subresource != "status";
-        if (beside || target.kind.storage.is_empty())
+        let has_subresource = !info.subresource.is_empty() && info.subresource != "status";
+        if (has_subresource || target.kind.storage.is_empty())
             && let Some(outcome) = parts.handler.handle(context, request).await
         {
             return outcome;
@@ -66,51 +66,52 @@ impl Engine {
             "list" => {
                 let options = ListOptions::read(request)?;
                 let list = self.list_objects(context, &target, &options).await?;
-                Ok(Answer::List(Box::new(self.list_in_version(list).await?)))
+                Ok(ApiResponse::List(Box::new(self.list_in_version(list).await?)))
             }
             "watch" => {
                 let options = ListOptions::read(request)?;
                 let mut watcher = self.watch_objects(context, &target, &options).await?;
                 watcher.counted = self.limits.count(request);
-                Ok(Answer::Watch(Box::new(watcher)))
+                Ok(ApiResponse::Watch(Box::new(watcher)))
             }
-            "create" => self.create_answer(context, &target, request).await,
-            "update" => self.update_answer(context, &target, request).await,
-            "patch" => self.patch_answer(context, &target, request).await,
-            "delete" => self.delete_answer(context, &target, request).await,
+            "create" => self.handle_create(context, &target, request).await,
+            "update" => self.handle_update(context, &target, request).await,
+            "patch" => self.handle_patch(context, &target, request).await,
+            "delete" => self.handle_delete(context, &target, request).await,
             "deletecollection" => {
                 let list = ListOptions::read(request)?;
                 let options = DeleteOptions::read(request)?;
                 if let Some(warning) = delete::warning(&target.kind, &options) {
                     context.warn(warning);
                 }
-                let answer = self.delete_collection(context, &target, &list, &options, Admit::Yes).await?;
-                Ok(Answer::List(Box::new(self.list_in_version(answer).await?)))
+                let response = self.delete_collection(context, &target, &list, &options, Admit::Yes).await?;
+                Ok(ApiResponse::List(Box::new(self.list_in_version(response).await?)))
             }
             _ => Err(method_not_allowed()),
         }
     }
 
     /// Serves a non-resource path.
-    async fn outside(&self, request: &Request) -> Result<Answer, Status> {
+    async fn serve_non_resource(&self, request: &Request) -> Result<ApiResponse, Status> {
         let path = request.info.path.as_str();
         if path == "/version" && request.info.verb != "get" {
             return Err(method_not_allowed());
         }
-        let unmade: Vec<_> = self.parts()?.documents.iter().filter_map(|documents| documents.unmade(request)).collect();
-        for unmade in unmade {
-            let made = tokio::task::spawn_blocking(unmade).await;
-            made.map_err(|error| Status::internal(format!("the document cannot be made: {error}")))?;
+        let preparation: Vec<_> =
+            self.parts()?.documents.iter().filter_map(|documents| documents.preparation(request)).collect();
+        for preparation in preparation {
+            let created = tokio::task::spawn_blocking(preparation).await;
+            created.map_err(|error| Status::internal(format!("failed to build the document: {error}")))?;
         }
-        if let Some(answer) = self.parts()?.documents.iter().find_map(|documents| documents.handle(request)) {
-            return Ok(answer.into());
+        if let Some(response) = self.parts()?.documents.iter().find_map(|documents| documents.handle(request)) {
+            return Ok(response.into());
         }
         let query = request.query_string();
         let mut page = pages::answer(&self.health, path, &query).await.ok_or_else(Status::unknown_resource)?;
-        if self.begun.elapsed() < self.livez_grace {
+        if self.started.elapsed() < self.livez_grace {
             page = grace::lenient(path, request.param("verbose").is_some(), page);
         }
-        Ok(Answer::Raw(RawAnswer {
+        Ok(ApiResponse::Raw(RawResponse {
             code: page.status,
             content_type: page.content_type.to_owned(),
             headers: vec![("X-Content-Type-Options".to_owned(), "nosniff".to_owned())],
@@ -118,19 +119,24 @@ impl Engine {
         }))
     }
 
-    async fn get(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
+    async fn get(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
         if options::flag(request, "export") == Some(true) {
             return Err(Status::bad_request("the export parameter, deprecated since v1.14, is no longer supported"));
         }
         let revision = options::revision(request.param("resourceVersion").unwrap_or_default())?;
         let stored = self.get_object(context, target, revision).await?;
         if request.info.subresource == SCALE {
-            return scale::answer(&target.kind, &self.convert(&target.kind, &stored).await?);
+            return scale::response_object(&target.kind, &self.convert(&target.kind, &stored).await?);
         }
-        Ok(object(200, &target.kind, self.answer(&target.kind, stored).await?))
+        Ok(object(200, &target.kind, self.response_object(&target.kind, stored).await?))
     }
 
-    async fn create_answer(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
+    async fn handle_create(
+        &self,
+        context: &Context,
+        target: &Target,
+        request: &Request,
+    ) -> Result<ApiResponse, Status> {
         let options = WriteOptions::read(request, "CreateOptions")?;
         let mut new = decode::object(context, &target.kind, request, options.validation)?;
         mutation::dedup_owners(context, &mut new, false);
@@ -139,20 +145,25 @@ impl Engine {
         Ok(object(201, &target.kind, created))
     }
 
-    async fn update_answer(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
+    async fn handle_update(
+        &self,
+        context: &Context,
+        target: &Target,
+        request: &Request,
+    ) -> Result<ApiResponse, Status> {
         let options = WriteOptions::read(request, "UpdateOptions")?;
         let sent = sent(target, request)?;
         let read = || -> Result<Value, Status> {
             let mut new = decode::object(context, &sent.kind, request, options.validation)?;
             // Checked before the object is looked up.
-            check_place(&mut new, target)?;
+            check_identity(&mut new, target)?;
             mutation::dedup_owners(context, &mut new, false);
             Ok(new)
         };
-        self.change_answer(context, target, request, &mut Put::new(&read)?, &options).await
+        self.handle_change(context, target, request, &mut Put::new(&read)?, &options).await
     }
 
-    async fn patch_answer(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
+    async fn handle_patch(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
         let sent = sent(target, request)?;
         let (mut change, options): (Box<dyn Change + '_>, _) =
             if options::media_type(&request.content_type) == apply::FORM {
@@ -165,17 +176,17 @@ impl Engine {
                 let options = patch.options.clone();
                 (Box::new(patch), options)
             };
-        self.change_answer(context, target, request, &mut *change, &options).await
+        self.handle_change(context, target, request, &mut *change, &options).await
     }
 
-    async fn change_answer(
+    async fn handle_change(
         &self,
         context: &Context,
         target: &Target,
         request: &Request,
         change: &mut dyn Change,
         options: &WriteOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<ApiResponse, Status> {
         let subresource = &request.info.subresource;
         if subresource == SCALE {
             return self.update_scale(context, target, change, options).await;
@@ -184,7 +195,12 @@ impl Engine {
         Ok(object(if updated.created { 201 } else { 200 }, &target.kind, updated.object))
     }
 
-    async fn delete_answer(&self, context: &Context, target: &Target, request: &Request) -> Result<Answer, Status> {
+    async fn handle_delete(
+        &self,
+        context: &Context,
+        target: &Target,
+        request: &Request,
+    ) -> Result<ApiResponse, Status> {
         let options = DeleteOptions::read(request)?;
         if options.is_unsafe {
             return self.delete_corrupt(context, target, options.dry_run).await;
@@ -196,7 +212,7 @@ impl Engine {
         let code = if !gone && options.orphan_dependents == Some(false) { 202 } else { 200 };
         Ok(match deleted {
             Deleted::Object(body) => object(code, &target.kind, body),
-            Deleted::Gone(status) => Answer::Status(status),
+            Deleted::Gone(status) => ApiResponse::Status(status),
         })
     }
 }
@@ -209,8 +225,8 @@ fn sent<'a>(target: &'a Target, request: &Request) -> Result<Cow<'a, Target>, St
     Ok(Cow::Borrowed(target))
 }
 
-fn object(code: u16, kind: &Arc<Kind>, object: ObjectBody) -> Answer {
-    Answer::Object(ObjectAnswer { code, kind: Some(kind.clone()), object })
+fn object(code: u16, kind: &Arc<Kind>, object: ObjectBody) -> ApiResponse {
+    ApiResponse::Object(ObjectResponse { code, kind: Some(kind.clone()), object })
 }
 
 /// Checks that the resource or subresource supports the verb.

@@ -17,7 +17,7 @@ use super::startup::Roles;
 use crate::admission;
 use crate::auth::{Authenticator, Authorizer};
 use crate::cache::{Cache, CacheReader};
-use crate::contract::{Companions, Context, Documents, RequestInfo};
+use crate::contract::{Context, Documents, LinkedWrites, RequestInfo};
 use crate::conversion::Converter;
 use crate::storage::codec::Codec;
 use crate::storage::leases::Leases;
@@ -43,7 +43,7 @@ pub(crate) struct Inner {
     /// Read indexes.
     pub(crate) reads: ReadIndex,
     /// The configuration for encryption at rest.
-    pub(crate) sealing: Encryption,
+    pub(crate) encryption: Encryption,
     /// Leases of Events.
     pub(crate) event_leases: Leases,
     /// The maximum age of a cause that a reaction may join.
@@ -63,7 +63,7 @@ pub(crate) struct Inner {
     /// Whether writes are attributed and the change feed is served.
     pub(crate) change_feed: bool,
     /// When the server started, and for how long `/livez` treats post-start hooks as complete.
-    pub(super) begun: Instant,
+    pub(super) started: Instant,
     pub(super) livez_grace: Duration,
     pub(super) roles: Roles,
     parts: OnceLock<Parts>,
@@ -80,7 +80,7 @@ pub(crate) struct Parts {
     /// Converts between the versions of a kind.
     pub(crate) converter: Converter,
     /// The writes that accompany those of a kind, by group and resource.
-    pub(crate) companions: HashMap<(String, String), Arc<dyn Companions>>,
+    pub(crate) linked_writes: HashMap<(String, String), Arc<dyn LinkedWrites>>,
     /// Handles subresource requests.
     pub(crate) handler: Arc<dyn Handler>,
     /// The documents served at non-resource paths.
@@ -88,7 +88,7 @@ pub(crate) struct Parts {
 }
 
 /// The arguments of [`Engine::new`].
-pub(crate) struct Foundation {
+pub(crate) struct EngineConfig {
     /// The prefix of all keys in the store.
     pub(crate) root: Arc<str>,
     /// The store.
@@ -98,7 +98,7 @@ pub(crate) struct Foundation {
     /// Read indexes.
     pub(crate) reads: ReadIndex,
     /// The configuration for encryption at rest.
-    pub(crate) sealing: Encryption,
+    pub(crate) encryption: Encryption,
     /// The TTL of Events.
     pub(crate) event_ttl: Duration,
     /// For how long new Events reuse one store lease.
@@ -138,7 +138,7 @@ pub(crate) struct Target {
 
 impl Engine {
     /// An engine that still lacks its [`Parts`].
-    pub(crate) fn new(foundation: Foundation) -> Self {
+    pub(crate) fn new(foundation: EngineConfig) -> Self {
         let reader = CacheReader { cache: foundation.cache.clone(), root: foundation.root.clone() };
         Self {
             inner: Arc::new(Inner {
@@ -147,7 +147,7 @@ impl Engine {
                 cache: foundation.cache,
                 reader,
                 reads: foundation.reads,
-                sealing: foundation.sealing,
+                encryption: foundation.encryption,
                 event_leases: Leases::new(foundation.event_ttl, foundation.event_lease_reuse),
                 trace_window: foundation.trace_window,
                 min_watch: foundation.min_watch,
@@ -157,7 +157,7 @@ impl Engine {
                 health: foundation.health,
                 delete_workers: foundation.delete_workers.max(1),
                 change_feed: foundation.change_feed,
-                begun: Instant::now(),
+                started: Instant::now(),
                 livez_grace: foundation.livez_grace,
                 roles: Roles::default(),
                 parts: OnceLock::new(),
@@ -166,7 +166,7 @@ impl Engine {
     }
 
     /// Sets the engine's parts. Later calls do nothing.
-    pub(crate) fn equip(&self, parts: Parts) {
+    pub(crate) fn install_parts(&self, parts: Parts) {
         let _ = self.inner.parts.set(parts);
     }
 

@@ -12,32 +12,32 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 use trireme_telemetry::TraceParent;
 
-use super::read::ListAnswer;
+use super::read::ListResponse;
 use super::watch::Watcher;
-use crate::contract::record::Ending;
-use crate::contract::{Body, Context, Page, RawAnswer, Request, Stored};
+use crate::contract::record::AuditGuard;
+use crate::contract::{Body, Context, Page, RawResponse, Request, Stored};
 
 /// A response.
-pub(crate) enum Answer {
+pub(crate) enum ApiResponse {
     /// An object.
-    Object(ObjectAnswer),
+    Object(ObjectResponse),
     /// A Status that reports success (of a delete) or failure.
     Status(Box<Status>),
     /// Objects of a kind.
-    List(Box<ListAnswer>),
+    List(Box<ListResponse>),
     /// The events of a selection.
     Watch(Box<Watcher>),
     /// Any other body: health, metrics, discovery documents, logs.
-    Raw(RawAnswer),
+    Raw(RawResponse),
 }
 
 // === impl Answer ===
 
-impl Answer {
+impl ApiResponse {
     /// The HTTP status code.
     pub(crate) fn code(&self) -> u16 {
         match self {
-            Self::Object(answer) => answer.code,
+            Self::Object(response) => response.code,
             Self::Status(status) if status.code > 0 => status.code,
             Self::Raw(raw) => raw.code,
             Self::Status(_) | Self::List(_) | Self::Watch(_) => 200,
@@ -45,17 +45,17 @@ impl Answer {
     }
 
     /// A response that is written elsewhere. Only its code is known here.
-    pub(super) fn written_elsewhere(code: u16) -> Self {
+    pub(super) fn proxied(code: u16) -> Self {
         let body = Body::Full(Bytes::new());
-        Self::Raw(RawAnswer { code, content_type: String::new(), headers: Vec::new(), body })
+        Self::Raw(RawResponse { code, content_type: String::new(), headers: Vec::new(), body })
     }
 
     /// Holds the guard that records the end of the response until it ends. A response that is not streamed ends
     /// immediately.
-    pub(super) fn ends_with(&mut self, ending: Ending) {
+    pub(super) fn ends_with(&mut self, ending: AuditGuard) {
         match self {
             Self::Watch(watcher) => watcher.ending = Some(ending),
-            Self::Raw(RawAnswer { body: Body::Stream(stream), .. }) => {
+            Self::Raw(RawResponse { body: Body::Stream(stream), .. }) => {
                 let pieces = std::mem::replace(stream, Box::pin(futures::stream::empty()));
                 *stream = Box::pin(pieces.map(move |piece| {
                     let _kept = &ending;
@@ -67,10 +67,10 @@ impl Answer {
     }
 }
 
-impl From<Page> for Answer {
+impl From<Page> for ApiResponse {
     fn from(page: Page) -> Self {
         match page {
-            Page::Raw(answer) => Self::Raw(answer),
+            Page::Raw(response) => Self::Raw(response),
             Page::Status(status) => Self::Status(status),
         }
     }
@@ -78,7 +78,7 @@ impl From<Page> for Answer {
 
 /// An object and its HTTP status code.
 #[derive(Debug)]
-pub(crate) struct ObjectAnswer {
+pub(crate) struct ObjectResponse {
     /// 200, 201 or 202.
     pub(crate) code: u16,
     /// The object's kind in the requested version, or `None` if it is not a registered kind.
@@ -138,10 +138,10 @@ impl ObjectBody {
 #[async_trait]
 pub(crate) trait Handler: Send + Sync {
     /// Handles the request, or returns `None` to leave it to the engine.
-    async fn handle(&self, context: &Context, request: &Request) -> Option<Result<Answer, Status>>;
+    async fn handle(&self, context: &Context, request: &Request) -> Option<Result<ApiResponse, Status>>;
 
     /// Whether another API server serves this path.
-    fn is_elsewhere(&self, path: &str) -> bool {
+    fn is_aggregated(&self, path: &str) -> bool {
         let _ = path;
         false
     }

@@ -21,37 +21,37 @@ const NAMESPACE: &str = "kube-system";
 
 impl Engine {
     /// The key of a fence's shard lease.
-    pub(crate) fn claim_key(&self, fence: &Fence) -> String {
+    pub(crate) fn shard_lease_key(&self, fence: &Fence) -> String {
         keys::key(&self.root, "leases", NAMESPACE, &fence.claim)
     }
 
     /// Rejects a write outside the lease's shard.
     pub(crate) async fn check_shard(&self, context: &Context, fence: &Fence, write: &Write<'_>) -> Result<(), Status> {
-        let Some(record) = self.claim_record(context, fence).await? else {
+        let Some(record) = self.shard_lease(context, fence).await? else {
             // The lease was deleted or has a new epoch. The transaction reports that.
             return Ok(());
         };
-        let annotations = record.glance().annotations.unwrap_or_default();
+        let annotations = record.summary().annotations.unwrap_or_default();
         // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
         let Some(selector) = annotations.get(SELECTOR) else { return Ok(()) };
         let keys: Range = selector.parse().map_err(|error| Status::internal(format!("{}: {error}", fence.claim)))?;
         let outside = |what: String| {
-            let why = format!("the claim {} is over {keys}, in which {what} is not", fence.claim);
-            Err(claim_lost(&write.kind.group_resource(), object_name(write), why))
+            let reason = format!("shard lease {} covers {keys}, which does not include {what}", fence.claim);
+            Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
         };
         match fence.key.split_once('/') {
             Some((namespace, _)) if !keys.holds(namespace) => outside(fence.key.clone()),
-            _ if !keys.holds(place(write)) => outside("what it writes".to_owned()),
+            _ if !keys.holds(shard_key(write)) => outside("the written object".to_owned()),
             _ => Ok(()),
         }
     }
 
     /// Returns the shard lease at the fence's epoch.
-    async fn claim_record(&self, context: &Context, fence: &Fence) -> Result<Option<Arc<Stored>>, Status> {
+    async fn shard_lease(&self, context: &Context, fence: &Fence) -> Result<Option<Arc<Stored>>, Status> {
         if fence.epoch == 0 {
             return Ok(None);
         }
-        let key = self.claim_key(fence);
+        let key = self.shard_lease_key(fence);
         let named = |record: &Arc<Stored>| record.revision == fence.epoch;
         if let Some(record) = self.cache.get("leases", &key).filter(named) {
             return Ok(Some(record));
@@ -64,13 +64,13 @@ impl Engine {
 
 /// Returns the value that determines the write's shard. The uid of a cluster-scoped object being created is not used,
 /// because its writer did not know it.
-fn place<'a>(write: &Write<'a>) -> &'a str {
+fn shard_key<'a>(write: &Write<'a>) -> &'a str {
     let resource = write.kind.group_resource();
     match (write.old, write.new) {
         (Some((_, object)), _) => shard::place(&resource, object),
         (None, Some(object)) => {
-            let place = shard::place(&resource, object);
-            if place == meta::uid(object) { "" } else { place }
+            let shard_key = shard::place(&resource, object);
+            if shard_key == meta::uid(object) { "" } else { shard_key }
         }
         (None, None) => "",
     }
@@ -86,21 +86,21 @@ pub(crate) fn object_name<'a>(write: &Write<'a>) -> &'a str {
 }
 
 /// 409: the writer does not hold the shard lease for the object. The write must not be retried.
-pub(crate) fn claim_lost(resource: &GroupResource, name: &str, why: String) -> Status {
-    let mut refusal = Status::conflict(resource, name, &why);
-    let details = refusal.details.get_or_insert_with(|| Box::new(Details::default()));
+pub(crate) fn shard_lease_lost(resource: &GroupResource, name: &str, reason: String) -> Status {
+    let mut rejection = Status::conflict(resource, name, &reason);
+    let details = rejection.details.get_or_insert_with(|| Box::new(Details::default()));
     details.causes.push(status::Cause {
         reason: status::cause::CLAIM_LOST.to_owned(),
-        message: why,
+        message: reason,
         field: String::new(),
     });
-    debug_assert_eq!(refusal.reason, Reason::Conflict);
-    refusal
+    debug_assert_eq!(rejection.reason, Reason::Conflict);
+    rejection
 }
 
 /// The message for a shard lease whose epoch has changed.
-pub(crate) fn moved_on(fence: &Fence, epoch: i64) -> String {
-    format!("the claim {} is at epoch {epoch}, not {}", fence.claim, fence.epoch)
+pub(crate) fn epoch_changed(fence: &Fence, epoch: i64) -> String {
+    format!("shard lease {} is at epoch {epoch}, not {}", fence.claim, fence.epoch)
 }
 
 #[cfg(test)]
@@ -111,10 +111,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_uid_that_is_new_is_no_place() {
+    fn new_uid_does_not_determine_the_shard() {
         let kind = |plural| Registry::builtin().by_resource("", "v1", plural).unwrap();
         let at = |kind: &Arc<Kind>, object: &Value| {
-            place(&Write { kind, key: "", old: None, new: Some(object), companions: &[] }).to_owned()
+            shard_key(&Write { kind, key: "", old: None, new: Some(object), linked_writes: &[] }).to_owned()
         };
         let object = json!({"metadata": {"name": "a", "uid": "u"}});
         assert_eq!(at(&kind("nodes"), &object), "");

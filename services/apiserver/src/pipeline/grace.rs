@@ -3,18 +3,18 @@
 use trireme_service::pages::Page;
 
 /// The name prefix of post-start hook checks.
-const BEGINNING: &str = "poststarthook/";
+const POST_START_PREFIX: &str = "poststarthook/";
 
 /// Adjusts a health response during the grace period, in which `/livez` treats post-start hooks as complete.
 pub(super) fn lenient(path: &str, is_verbose: bool, page: Page) -> Page {
     let Some(check) = path.strip_prefix("/livez").filter(|_| page.status == 500) else { return page };
     let check = check.trim_start_matches('/');
     if !check.is_empty() {
-        return if check.starts_with(BEGINNING) { Page::text(200, "ok") } else { page };
+        return if check.starts_with(POST_START_PREFIX) { Page::text(200, "ok") } else { page };
     }
     let begins = |line: &str| {
         let name = line.strip_prefix("[-]")?.strip_suffix(" failed: reason withheld")?;
-        name.starts_with(BEGINNING).then(|| format!("[+]{name} ok"))
+        name.starts_with(POST_START_PREFIX).then(|| format!("[+]{name} ok"))
     };
     let mut lines: Vec<String> =
         page.body.lines().map(|line| begins(line).unwrap_or_else(|| line.to_owned())).collect();
@@ -38,23 +38,23 @@ mod tests {
 
     /// Like upstream's `TestLivezGracePeriod`: the grace period applies only to `/livez`, and only to post-start hooks.
     #[tokio::test]
-    async fn livez_waits_for_what_begins() {
+    async fn livez_ignores_post_start_hooks_during_grace() {
         let health = Health::new(CancellationToken::new());
         let etcd = health.flag("etcd", Scope::Live);
         let _hook = health.flag("poststarthook/a", Scope::Live);
-        let ask = async |path: &str, query: &str| {
+        let request = async |path: &str, query: &str| {
             let page = health.answer(path, query).await.unwrap();
             let page = lenient(path, query.contains("verbose"), page);
             (page.status, page.body)
         };
-        let sick = "[+]ping ok\n[-]etcd failed: reason withheld\n[+]poststarthook/a ok\nlivez check failed\n";
-        assert_eq!(ask("/livez", "").await, (500, sick.to_owned()));
-        assert_eq!(ask("/livez/etcd", "").await.0, 500);
-        assert_eq!(ask("/livez/poststarthook/a", "").await, (200, "ok".to_owned()));
+        let unhealthy = "[+]ping ok\n[-]etcd failed: reason withheld\n[+]poststarthook/a ok\nlivez check failed\n";
+        assert_eq!(request("/livez", "").await, (500, unhealthy.to_owned()));
+        assert_eq!(request("/livez/etcd", "").await.0, 500);
+        assert_eq!(request("/livez/poststarthook/a", "").await, (200, "ok".to_owned()));
         etcd.pass();
-        assert_eq!(ask("/livez", "").await, (200, "ok".to_owned()));
-        let well = "[+]ping ok\n[+]etcd ok\n[+]poststarthook/a ok\nlivez check passed\n";
-        assert_eq!(ask("/livez", "verbose").await, (200, well.to_owned()));
-        assert_eq!((ask("/readyz", "").await.0, ask("/healthz", "").await.0), (500, 500));
+        assert_eq!(request("/livez", "").await, (200, "ok".to_owned()));
+        let healthy = "[+]ping ok\n[+]etcd ok\n[+]poststarthook/a ok\nlivez check passed\n";
+        assert_eq!(request("/livez", "verbose").await, (200, healthy.to_owned()));
+        assert_eq!((request("/readyz", "").await.0, request("/healthz", "").await.0), (500, 500));
     }
 }

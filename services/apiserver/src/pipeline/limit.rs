@@ -43,7 +43,7 @@ impl Limits {
     /// Acquires a slot for the request, possibly after queueing, or returns 429.
     pub(crate) async fn admit(&self, context: &Context, flow: Option<&Flow>) -> Result<Permit, Status> {
         match (self, flow) {
-            (Self::Fair(_), Some(flow)) => match flow.sit(&context.user, &context.info).await {
+            (Self::Fair(_), Some(flow)) => match flow.acquire_seats(&context.user, &context.info).await {
                 Ok(seats) => Ok(Permit { _seats: Some(seats), _permit: None }),
                 Err(pause) => Err(too_many(&context.info, pause)),
             },
@@ -74,7 +74,7 @@ impl Pools {
     fn admit(&self, context: &Context) -> Result<Option<OwnedSemaphorePermit>, Status> {
         let pool = if context.info.writes() { &self.writing } else { &self.reading };
         let Some(pool) = pool else { return Ok(None) };
-        if is_long(&context.info) {
+        if is_long_running(&context.info) {
             return Ok(None);
         }
         match pool.clone().try_acquire_owned() {
@@ -91,17 +91,17 @@ impl Engine {
     pub(super) fn flow(&self, request: &Request, context: &Context, arrived: Instant) -> Option<Flow> {
         let Limits::Fair(control) = &self.limits else { return None };
         let watch = request.info.verb == "watch";
-        if is_long(&request.info) && !watch {
+        if is_long_running(&request.info) && !watch {
             return None;
         }
-        let patience = if watch { self.request_timeout } else { context.deadline.saturating_duration_since(arrived) };
-        let until = arrived + (patience / QUEUE_TIMEOUT_DIVISOR).min(MAX_QUEUE_TIMEOUT);
+        let timeout = if watch { self.request_timeout } else { context.deadline.saturating_duration_since(arrived) };
+        let until = arrived + (timeout / QUEUE_TIMEOUT_DIVISOR).min(MAX_QUEUE_TIMEOUT);
         control.flow(request, &context.user, &self.cache, until)
     }
 }
 
 /// Whether a request is long-running: it lasts as long as the client wants.
-pub(crate) fn is_long(info: &RequestInfo) -> bool {
+pub(crate) fn is_long_running(info: &RequestInfo) -> bool {
     let stream = matches!(info.subresource.as_str(), "log" | "exec" | "attach" | "portforward" | "proxy");
     info.verb == "watch" || (info.is_resource && stream)
 }
@@ -118,7 +118,7 @@ mod tests {
     use crate::contract::UserInfo;
 
     #[test]
-    fn a_full_pool_turns_away_all_but_masters() {
+    fn full_pool_rejects_all_but_masters() {
         let pools = Pools::new(1, 0);
         let context = |method, path, groups: &[&str]| {
             Context::new(RequestInfo::parse(method, path, false, None), UserInfo::new("u", groups))
@@ -126,9 +126,9 @@ mod tests {
         let reads = context("GET", "/api/v1/pods", &[]);
         let first = pools.admit(&reads).unwrap();
         assert!(first.is_some());
-        let refusal = pools.admit(&reads).unwrap_err();
-        assert_eq!((refusal.code(), refusal.message.as_str()), (429, TOO_MANY));
-        assert_eq!(refusal.details.unwrap().retry_after_seconds, 1);
+        let rejection = pools.admit(&reads).unwrap_err();
+        assert_eq!((rejection.code(), rejection.message.as_str()), (429, TOO_MANY));
+        assert_eq!(rejection.details.unwrap().retry_after_seconds, 1);
         // Non-resource paths and probes have no reserved slot.
         assert!(pools.admit(&context("GET", "/version", &[])).is_err());
         for other in [

@@ -2,12 +2,12 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{ListAnswer, answer};
+use super::{ListResponse, response_object};
 use crate::contract::Stored;
 
 // === impl ListAnswer ===
 
-impl ListAnswer {
+impl ListResponse {
     /// The list as JSON.
     pub(crate) fn value(&self) -> Value {
         let items: Vec<Value> = self.items.iter().map(|item| self.item(item)).collect();
@@ -21,7 +21,7 @@ impl ListAnswer {
 
     /// Returns one list item. It has no kind of its own, unless it is a custom resource.
     fn item(&self, stored: &std::sync::Arc<Stored>) -> Value {
-        let mut item = answer(&self.kind, stored.clone()).value();
+        let mut item = response_object(&self.kind, stored.clone()).value();
         if let Some(map) = item.as_object_mut().filter(|_| self.kind.custom.is_none()) {
             map.remove("kind");
             map.remove("apiVersion");

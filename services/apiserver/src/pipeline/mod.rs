@@ -1,7 +1,7 @@
 //! The request pipeline, shared by REST and gRPC.
 //!
 //! A listener turns its input into a [`Request`](crate::contract::Request). The pipeline authenticates, authorizes,
-//! decodes, mutates, validates, admits, persists and audits it, and the listener encodes the [`Answer`]. Nothing here
+//! decodes, mutates, validates, admits, persists and audits it, and the listener encodes the [`ApiResponse`]. Nothing here
 //! depends on HTTP or gRPC.
 
 mod apply;
@@ -41,11 +41,11 @@ mod writing;
 
 pub(crate) use delete::check_preconditions;
 pub(crate) use engine::Engine;
-pub(crate) use exchange::{Answer, Handler, ObjectAnswer, ObjectBody};
-pub(crate) use mutation::{answer, dedup_owners, match_namespace};
-pub(crate) use ownership::track_answered;
+pub(crate) use exchange::{ApiResponse, Handler, ObjectBody, ObjectResponse};
+pub(crate) use mutation::{dedup_owners, match_namespace, response_object};
+pub(crate) use ownership::track_unstored;
 pub use patch::apply_patch;
-pub(crate) use read::ListAnswer;
+pub(crate) use read::ListResponse;
 pub(crate) use serve::Served;
 pub(crate) use stages::PANICKED;
 pub(crate) use update::precondition_failed;

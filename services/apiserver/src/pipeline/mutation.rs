@@ -33,7 +33,12 @@ pub(crate) fn with_kind_context<T>(context: &Context, hook: impl FnOnce(&trireme
 }
 
 /// Returns the form of a written object that the kind's rules validate.
-pub(crate) fn judged<'a>(context: &Context, subresource: &str, admit: Admit, object: &'a Value) -> Cow<'a, Value> {
+pub(crate) fn for_validation<'a>(
+    context: &Context,
+    subresource: &str,
+    admit: Admit,
+    object: &'a Value,
+) -> Cow<'a, Value> {
     // The API server's own writes are not the request's object, and a status update applies to the existing object.
     if admit == Admit::No || subresource == "status" { Cow::Borrowed(object) } else { context.as_sent(object) }
 }
@@ -75,8 +80,8 @@ pub(crate) fn match_namespace(object: &mut Value, namespace: &str) -> Result<(),
             metadata.remove("namespace");
         }
     } else {
-        let why = "the namespace of the provided object does not match the namespace sent on the request";
-        return Err(Status::bad_request(why));
+        let reason = "the namespace of the provided object does not match the namespace sent on the request";
+        return Err(Status::bad_request(reason));
     }
     Ok(())
 }
@@ -96,7 +101,7 @@ pub(crate) fn as_stored<'a>(kind: &Kind, stored_kind: &Kind, stored: &Stored, ol
 }
 
 /// Returns a written object in the requested version.
-pub(crate) fn answer(kind: &Kind, stored: Arc<Stored>) -> ObjectBody {
+pub(crate) fn response_object(kind: &Kind, stored: Arc<Stored>) -> ObjectBody {
     if kind.api_version() == stored.type_meta.api_version {
         ObjectBody::Stored(stored)
     } else {
@@ -112,14 +117,14 @@ mod tests {
     use crate::contract::{RequestInfo, UserInfo};
 
     #[test]
-    fn an_owner_is_kept_once() {
+    fn deduplicates_owner_references() {
         let owner = |uid: &str, name: &str| json!({"uid": uid, "name": name});
         let owners = json!([owner("u", "a"), owner("u", "b"), owner("u", "a"), owner("v", "a"), owner("u", "b")]);
         let mut object = json!({"metadata": {"ownerReferences": owners}});
         let context = Context::new(RequestInfo::default(), UserInfo::default());
         dedup_owners(&context, &mut object, true);
-        let kept = json!([owner("u", "a"), owner("u", "b"), owner("v", "a")]);
-        assert_eq!(object["metadata"]["ownerReferences"], kept);
+        let retained = json!([owner("u", "a"), owner("u", "b"), owner("v", "a")]);
+        assert_eq!(object["metadata"]["ownerReferences"], retained);
         dedup_owners(&context, &mut object, false);
         let [warning] = &context.warnings()[..] else { panic!("{:?}", context.warnings()) };
         assert!(

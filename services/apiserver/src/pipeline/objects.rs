@@ -44,13 +44,13 @@ fn own_options(in_own_name: bool) -> WriteOptions {
 impl Objects for Engine {
     async fn get(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status> {
         let context = Context::internal("apiserver");
-        let stored = self.get_object(&context, &place(kind, namespace, name), None).await?;
+        let stored = self.get_object(&context, &target_of(kind, namespace, name), None).await?;
         self.in_version(kind, stored).await
     }
 
     async fn list(&self, kind: &Arc<Kind>, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
         let context = Context::internal("apiserver");
-        Ok(self.list_objects(&context, &place(kind, namespace, ""), &ListOptions::default()).await?.items)
+        Ok(self.list_objects(&context, &target_of(kind, namespace, ""), &ListOptions::default()).await?.items)
     }
 
     async fn catch_up(&self) -> Result<bool, Status> {
@@ -66,7 +66,7 @@ impl Objects for Engine {
     ) -> Result<Arc<Stored>, Status> {
         let (mut object, _) = kind.decode(object, Strictness::Ignore)?;
         kind.default(&mut object);
-        let target = place(kind, namespace, "");
+        let target = target_of(kind, namespace, "");
         let created = self.create_object(context, &target, object, &own_options(context.internal), Admit::No).await?;
         self.stored(kind, created)
     }
@@ -81,7 +81,7 @@ impl Objects for Engine {
         change: &mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
     ) -> Result<Arc<Stored>, Status> {
         let mut change = With { change, kind };
-        let target = place(kind, namespace, name);
+        let target = target_of(kind, namespace, name);
         let options = own_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
         let Updated { object, .. } =
             self.update_object(context, &target, subresource, &mut change, &options, Admit::No).await?;
@@ -97,7 +97,7 @@ impl Objects for Engine {
         options: &Value,
     ) -> Result<Value, Status> {
         let options = DeleteOptions::from_value(options)?;
-        let (deleted, _) = self.delete_object(context, &place(kind, namespace, name), &options, Admit::No).await?;
+        let (deleted, _) = self.delete_object(context, &target_of(kind, namespace, name), &options, Admit::No).await?;
         Ok(match deleted {
             Deleted::Object(body) => body.value(),
             Deleted::Gone(status) => serde_json::to_value(*status).unwrap_or_default(),
@@ -122,6 +122,6 @@ impl Engine {
     }
 }
 
-fn place(kind: &Arc<Kind>, namespace: &str, name: &str) -> Target {
+fn target_of(kind: &Arc<Kind>, namespace: &str, name: &str) -> Target {
     Target { kind: kind.clone(), namespace: namespace.to_owned(), name: name.to_owned() }
 }

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 use trireme_machinery::status::Status;
 
-use super::Answer;
+use super::ApiResponse;
 use super::engine::Engine;
 use crate::contract::{Context, Request};
 
@@ -45,7 +45,7 @@ impl Engine {
     }
 
     /// Like [`Self::dispatch`], on a worker thread. Dropping the future cancels the work, and a panic propagates.
-    pub(super) async fn offload(&self, context: &Arc<Context>, request: &Request) -> Result<Answer, Status> {
+    pub(super) async fn offload(&self, context: &Arc<Context>, request: &Request) -> Result<ApiResponse, Status> {
         let workers =
             WORKERS.as_ref().map_err(|error| Status::internal(format!("failed to start threads: {error}")))?;
         let (engine, context, request) = (self.clone(), context.clone(), request.clone());

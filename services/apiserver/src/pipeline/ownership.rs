@@ -50,15 +50,15 @@ impl FieldManager<'_> {
     pub(super) async fn apply(&self, live: &Value, wanted: &Value) -> Result<Value, Status> {
         let (version, name) = (version(self.kind, self.subresource), self.name());
         let applied = self.author(&version, &name).apply(self, live, wanted, self.options.force).await;
-        applied.map_err(|refusal| match refusal {
+        applied.map_err(|rejection| match rejection {
             Refusal::Misfit(errors) => {
                 let (namespace, name, gvk) = (meta::namespace(wanted), meta::name(wanted), self.kind.gvk());
-                let why = ownership::told(&errors);
-                let message = format!("failed to create typed patch object ({namespace}/{name}; {gvk}): {why}");
+                let reason = ownership::told(&errors);
+                let message = format!("failed to create typed patch object ({namespace}/{name}; {gvk}): {reason}");
                 Status::failure(500, Reason::Unknown, message)
             }
             Refusal::Conflict(conflicts) => conflict(&conflicts),
-            Refusal::Conversion(why) => Status::failure(500, Reason::Unknown, why.to_string()),
+            Refusal::Conversion(reason) => Status::failure(500, Reason::Unknown, reason.to_string()),
         })
     }
 
@@ -126,7 +126,7 @@ fn version(kind: &Kind, subresource: &str) -> Version {
 }
 
 /// Records field ownership in an object that is returned but never stored.
-pub(crate) async fn track_answered(
+pub(crate) async fn track_unstored(
     context: &Context,
     kind: &Kind,
     object: &mut Value,
@@ -170,7 +170,7 @@ mod tests {
 
     /// Follows the example in the field management documentation.
     #[test]
-    fn who_changes_a_field_takes_it_over_and_a_status_belongs_to_its_subresource() {
+    fn update_takes_ownership_and_status_belongs_to_its_subresource() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
         let fields = |object: &Value, index: usize| object["metadata"]["managedFields"][index]["fieldsV1"].clone();
         let mut first =
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_are_named_by_themselves_or_their_program() {
+    fn manager_name_defaults_to_the_user_agent() {
         assert_eq!(manager("me", "kubectl/v1.37"), "me");
         assert_eq!(manager("", "kubectl/v1.37 (linux)"), "kubectl");
         assert_eq!(manager("", ""), "unknown");

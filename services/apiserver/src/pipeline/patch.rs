@@ -43,7 +43,7 @@ pub(crate) struct Patch<'a> {
     /// Whether the body is nested more deeply than was retained in parsing.
     too_deep: bool,
     /// The strict decoding errors of the patch itself.
-    odd: Vec<String>,
+    strict_errors: Vec<String>,
     pub(crate) options: WriteOptions,
 }
 
@@ -59,13 +59,13 @@ impl<'a> Patch<'a> {
         let options = WriteOptions::read(request, "PatchOptions")?;
         let parsed =
             codec::parse(Format::Json, &request.body).map_err(|_| Status::bad_request("invalid JSON patch"))?;
-        let mut odd = parsed.duplicates;
+        let mut strict_errors = parsed.duplicates;
         let form = match form {
             "application/json-patch+json" => {
                 let decoded = patch::json::Patch::decode(&parsed.value).map_err(|error| patch::status(&error))?;
                 let unknown = decoded.complaints.iter().map(|text| text.trim_start_matches(OPERATIONS).to_owned());
-                odd = text::in_order(&request.body, odd, unknown.collect());
-                odd.iter_mut().for_each(|complaint| complaint.insert_str(0, OPERATIONS));
+                strict_errors = text::in_order(&request.body, strict_errors, unknown.collect());
+                strict_errors.iter_mut().for_each(|complaint| complaint.insert_str(0, OPERATIONS));
                 Form::Json(decoded)
             }
             "application/merge-patch+json" => Form::Merge,
@@ -78,7 +78,7 @@ impl<'a> Patch<'a> {
             body: parsed.value,
             text: request.body.clone(),
             too_deep: parsed.too_deep,
-            odd,
+            strict_errors,
             options,
         })
     }
@@ -103,8 +103,8 @@ impl<'a> Patch<'a> {
         if let (Some(kind), Some(api_version)) = (patched["kind"].as_str(), patched["apiVersion"].as_str())
             && (kind != self.kind.kind || api_version != self.kind.api_version())
         {
-            let why = decode::wrong_type(self.kind, api_version, kind, "pkg/runtime/scheme.go:111");
-            return Err(self.refused(old, &why, || self.again(old)));
+            let reason = decode::wrong_type(self.kind, api_version, kind, "pkg/runtime/scheme.go:111");
+            return Err(self.rejected(old, &reason, || self.again(old)));
         }
         decode::keep_reset(self.kind, &mut patched);
         let empties = Empties::of(self.kind, &patched);
@@ -116,20 +116,20 @@ impl<'a> Patch<'a> {
                     "{} in version \"{}\" cannot be handled as a {}: ",
                     self.kind.kind, self.kind.version, self.kind.kind
                 );
-                let why = status.message.strip_prefix(&start).unwrap_or(&status.message);
-                return Err(self.refused(old, why, || self.again(old)));
+                let reason = status.message.strip_prefix(&start).unwrap_or(&status.message);
+                return Err(self.rejected(old, reason, || self.again(old)));
             }
         };
         if self.too_deep && decode::is_cut_off(&value) {
-            return Err(self.refused(old, decode::TOO_DEEP, || Value::Null));
+            return Err(self.rejected(old, decode::TOO_DEEP, || Value::Null));
         }
         let unknown = self.in_order(old, unknown);
-        let odd: Vec<String> = self.odd.iter().cloned().chain(unknown).collect();
+        let strict_errors: Vec<String> = self.strict_errors.iter().cloned().chain(unknown).collect();
         match self.options.validation {
-            Validation::Strict if !odd.is_empty() => {
-                return Err(self.refused(old, &codec::strict_error(&odd), || self.again(old)));
+            Validation::Strict if !strict_errors.is_empty() => {
+                return Err(self.rejected(old, &codec::strict_error(&strict_errors), || self.again(old)));
             }
-            Validation::Warn => odd.into_iter().for_each(|text| self.context.warn(text)),
+            Validation::Warn => strict_errors.into_iter().for_each(|text| self.context.warn(text)),
             Validation::Strict | Validation::Ignore => {}
         }
         decode::complete(self.context, self.kind, &mut value, empties);
@@ -143,17 +143,17 @@ impl<'a> Patch<'a> {
 
     /// The error for an invalid result of patching `old`. The message shows `patched` if upstream's text cannot be
     /// reproduced.
-    fn refused(&self, old: &Value, why: &str, patched: impl FnOnce() -> Value) -> Status {
-        let shown = match self.form {
+    fn rejected(&self, old: &Value, reason: &str, patched: impl FnOnce() -> Value) -> Status {
+        let rendered = match self.form {
             Form::Strategic => go::sprint(&self.body),
-            Form::Json(_) | Form::Merge => self.shown(old).map_or_else(|| go::json(&patched()), |text| text.json()),
+            Form::Json(_) | Form::Merge => self.render(old).map_or_else(|| go::json(&patched()), |text| text.json()),
         };
-        let error = field::invalid(&Path::new("patch"), &shown, why);
+        let error = field::invalid(&Path::new("patch"), &rendered, reason);
         Status::invalid(&GroupVersionKind::default(), "", vec![error])
     }
 
     /// The patched object as upstream would serialize it.
-    fn shown(&self, old: &Value) -> Option<Text> {
+    fn render(&self, old: &Value) -> Option<Text> {
         let patch = Text::read(&self.text)?;
         let old = Text::of(old, &self.kind.schema, Some(self.kind.ty));
         if matches!(self.form, Form::Merge) { Some(old.merged(patch)) } else { old.patched(&patch) }
@@ -170,7 +170,7 @@ impl<'a> Patch<'a> {
                 unknown.sort();
                 unknown
             }
-            Form::Json(_) | Form::Merge => match self.shown(old) {
+            Form::Json(_) | Form::Merge => match self.render(old) {
                 Some(text) => text.in_order(Vec::new(), unknown),
                 None => unknown,
             },
@@ -200,7 +200,7 @@ pub fn apply_patch(context: &Context, kind: &Kind, request: &Request, old: &Valu
 #[async_trait]
 impl Change for Patch<'_> {
     async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status> {
-        self.applied(old.ok_or_else(|| Status::internal("a patch of nothing"))?)
+        self.applied(old.ok_or_else(|| Status::internal("patch without an existing object"))?)
     }
 
     fn creates(&self, _kind: &Kind) -> bool {

@@ -15,8 +15,8 @@ use trireme_telemetry::{Cause, SpanExt as _};
 use uuid::Uuid;
 
 use super::engine::Engine;
-use super::fence::{claim_lost, moved_on, object_name};
-use crate::contract::{Companion, Context, Stored};
+use super::fence::{epoch_changed, object_name, shard_lease_lost};
+use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::Error;
 use crate::input::{decode, revision_data};
 use crate::storage::txn::Change;
@@ -33,7 +33,7 @@ pub(crate) struct Write<'a> {
     /// The new object in the storage version; `None` deletes it.
     pub(crate) new: Option<&'a Value>,
     /// The writes that accompany it.
-    pub(crate) companions: &'a [Companion],
+    pub(crate) linked_writes: &'a [LinkedWrite],
 }
 
 /// The outcome of a write.
@@ -42,8 +42,8 @@ pub(crate) enum Committed {
     Done(Arc<Stored>),
     /// The object has changed; this is its current version.
     Moved(Option<Arc<Stored>>),
-    /// A companion's key already exists.
-    CompanionTaken(String),
+    /// A linked write's key already exists.
+    LinkedKeyExists(String),
 }
 
 /// A write, encoded for the store.
@@ -62,22 +62,22 @@ impl Engine {
     /// Commits a write.
     pub(crate) async fn commit(&self, context: &Context, write: Write<'_>) -> Result<Committed, Status> {
         let form = self.form(context, &write)?;
-        let seal = |json: &Bytes| self.sealing.seal(&write.kind.group_resource(), write.key, json.clone());
-        let value = form.json.as_ref().map(seal).transpose()?;
+        let encrypt = |json: &Bytes| self.encryption.encrypt(&write.kind.group_resource(), write.key, json.clone());
+        let value = form.json.as_ref().map(encrypt).transpose()?;
         let transaction = self.transaction(context, &write, value.clone(), form.cause).await?;
         if let Some((value, object)) = value.zip(form.pending_writes.clone()) {
-            self.cache.foresee(value, object);
+            self.cache.announce_write(value, object);
         }
         match self.transact(context, &transaction).await? {
             Outcome::Written(revision) => self.written(context, &write, &form, revision).await.map(Committed::Done),
             Outcome::Moved { index: 0, current } => self.moved(context, &write, &form, current).await,
             Outcome::Moved { index, .. } => {
                 let key = transaction.changes.get(index).map(|change| change.key.clone()).unwrap_or_default();
-                Ok(Committed::CompanionTaken(key))
+                Ok(Committed::LinkedKeyExists(key))
             }
-            Outcome::ClaimLost { epoch } => {
+            Outcome::ShardLeaseLost { epoch } => {
                 let fence = context.fence.clone().unwrap_or_default();
-                Err(claim_lost(&write.kind.group_resource(), object_name(&write), moved_on(&fence, epoch)))
+                Err(shard_lease_lost(&write.kind.group_resource(), object_name(&write), epoch_changed(&fence, epoch)))
             }
         }
     }
@@ -85,9 +85,9 @@ impl Engine {
     fn form(&self, context: &Context, write: &Write<'_>) -> Result<Form, Status> {
         let cause = self.cause(context, write.old, write.new);
         let codec = self.codec(write.kind)?;
-        let wording = revision_data::kept(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
-        let wording = wording.as_deref().map(|text| (revision_data::DATA, text));
-        let (json, pending_writes) = write.new.map(|new| codec.write(write.key, new, wording)).unzip();
+        let raw_data = revision_data::preserved(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
+        let raw_data = raw_data.as_deref().map(|text| (revision_data::DATA, text));
+        let (json, pending_writes) = write.new.map(|new| codec.write(write.key, new, raw_data)).unzip();
         // Managed fields, defaults and webhooks may have increased the nesting depth.
         if json.as_ref().is_some_and(|json| !deep::can_be_kept(json)) {
             return Err(decode::too_deep());
@@ -95,7 +95,7 @@ impl Engine {
         Ok(Form { codec, json, pending_writes: pending_writes.flatten().map(Arc::new), cause })
     }
 
-    /// Builds the transaction: the change to this value, its companions, and the shard lease that fences it.
+    /// Builds the transaction: the change to this value, its linked writes, and the shard lease that fences it.
     async fn transaction(
         &self,
         context: &Context,
@@ -107,13 +107,13 @@ impl Engine {
         let lease = if write.new.is_some() { self.lease(context, write.kind).await? } else { 0 };
         let change = Change { key: write.key.to_owned(), expected: Some(expected), value, lease, cause };
         let mut transaction = Transaction::of(change);
-        for companion in write.companions {
-            transaction.changes.push(self.companion(context, companion, cause.as_ref())?);
+        for linked_write in write.linked_writes {
+            transaction.changes.push(self.linked_write(context, linked_write, cause.as_ref())?);
         }
         self.attribute(&mut transaction, context, cause);
         if let Some(fence) = &context.fence {
             self.check_shard(context, fence, write).await?;
-            transaction.fence_key = self.claim_key(fence);
+            transaction.fence_key = self.shard_lease_key(fence);
             transaction.fence = Some(fence.clone());
         }
         Ok(transaction)
@@ -144,7 +144,7 @@ impl Engine {
             (Some(object), ..) => codec::at_revision(object, revision, cause),
             (None, Some(json), _) => form.codec.read(write.key, json, revision, cause)?,
             (None, None, Some((last, _))) => codec::at_revision(last, revision, cause),
-            (None, None, None) => return Err(Status::internal("a delete of nothing")),
+            (None, None, None) => return Err(Status::internal("delete without an existing object")),
         };
         Ok(Arc::new(stored))
     }
@@ -163,11 +163,11 @@ impl Engine {
             Some(kv) => Some(self.decode_stored(write.kind, &kv).await?),
             None => None,
         };
-        let Some(ours) = own_creation(write, current.as_ref()) else {
+        let Some(created_object) = own_creation(write, current.as_ref()) else {
             return Ok(Committed::Moved(current.map(Arc::new)));
         };
         context.wrote(created);
-        let stored = form.codec.make(write.key, ours, created, form.cause.map(Arc::new));
+        let stored = form.codec.make(write.key, created_object, created, form.cause.map(Arc::new));
         self.settle(created, context).await;
         Ok(Committed::Done(Arc::new(stored)))
     }
@@ -186,16 +186,21 @@ impl Engine {
         Ok(outcome?)
     }
 
-    fn companion(&self, context: &Context, companion: &Companion, cause: Option<&Cause>) -> Result<Change, Status> {
-        match companion {
-            Companion::Create { kind, namespace, object } => {
+    fn linked_write(
+        &self,
+        context: &Context,
+        linked_write: &LinkedWrite,
+        cause: Option<&Cause>,
+    ) -> Result<Change, Status> {
+        match linked_write {
+            LinkedWrite::Create { kind, namespace, object } => {
                 let mut object = object.clone();
                 fill_system_fields(&mut object, context);
                 let key = self.key(kind, namespace, meta::name(&object));
-                let value = self.sealing.seal(&kind.group_resource(), &key, codec::value(&object))?;
+                let value = self.encryption.encrypt(&kind.group_resource(), &key, codec::value(&object))?;
                 Ok(Change { key, expected: Some(0), value: Some(value), lease: 0, cause: cause.copied() })
             }
-            Companion::Delete { kind, namespace, name } => {
+            LinkedWrite::Delete { kind, namespace, name } => {
                 let key = self.key(kind, namespace, name);
                 Ok(Change { key, expected: None, value: None, lease: 0, cause: cause.copied() })
             }
@@ -218,10 +223,10 @@ impl Engine {
     /// Decodes a value, for callers that must distinguish errors in the value itself.
     pub(super) async fn decode_with(&self, codec: &codec::Codec, kv: &KeyValue) -> Result<Stored, Error> {
         let key = String::from_utf8_lossy(&kv.key);
-        self.sealing.learn(std::iter::once(&kv.value)).await;
-        let opened = self.sealing.open(&codec.kind.group_resource(), &key, &kv.value)?;
+        self.encryption.fetch_key(std::iter::once(&kv.value)).await;
+        let decrypted = self.encryption.decrypt(&codec.kind.group_resource(), &key, &kv.value)?;
         let cause = kv.cause.as_ref().and_then(causes::from_store).map(Arc::new);
-        Ok(Stored { stale: opened.stale, ..codec.read(&key, &opened.value, kv.mod_revision, cause)? })
+        Ok(Stored { stale: decrypted.stale, ..codec.read(&key, &decrypted.value, kv.mod_revision, cause)? })
     }
 }
 
@@ -252,12 +257,12 @@ mod tests {
     use crate::storage::codec::Codec;
 
     #[test]
-    fn what_was_created_and_changed_since_is_still_ours() {
+    fn recognizes_own_create_after_later_changes() {
         let kind = Registry::builtin().by_resource("", "v1", "pods").unwrap();
         let codec = Codec::new(kind.clone());
         let pod = |uid: &str, node: &str| json!({"metadata": {"name": "p", "uid": uid}, "spec": {"nodeName": node}});
         let (key, new) = ("/registry/pods/a/p", pod("u1", ""));
-        let write = Write { kind: &kind, key, old: None, new: Some(&new), companions: &[] };
+        let write = Write { kind: &kind, key, old: None, new: Some(&new), linked_writes: &[] };
         let bound = codec.make(key, &pod("u1", "n1"), 9, None);
         let other = codec.make(key, &pod("u2", "n1"), 9, None);
         assert_eq!(own_creation(&write, Some(&bound)), Some(&new));

@@ -37,7 +37,7 @@ const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Objects of a kind at a revision.
 #[derive(Debug)]
-pub(crate) struct ListAnswer {
+pub(crate) struct ListResponse {
     /// The kind in the requested version.
     pub(crate) kind: Arc<Kind>,
     /// The objects, ordered by key.
@@ -54,7 +54,7 @@ pub(crate) struct ListAnswer {
 
 /// How fresh a read has to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fresh {
+pub(crate) enum Freshness {
     /// Linearizable.
     Newest,
     /// Any revision.
@@ -81,7 +81,7 @@ impl Engine {
     ) -> Result<Arc<Stored>, Status> {
         let kind = &target.kind;
         let key = self.key(kind, &target.namespace, &target.name);
-        let found = match self.fresh(context, Fresh::of(revision)).await? {
+        let found = match self.fresh(context, Freshness::of(revision)).await? {
             Source::Cache if !self.cache.is_unreadable(&kind.storage, &key) => self.cache.get(&kind.storage, &key),
             // For an unreadable object, reading from the store yields the error.
             Source::Cache | Source::Store => self.read_key(kind, &key, context.deadline).await?.map(Arc::new),
@@ -99,22 +99,22 @@ impl Engine {
     }
 
     /// Waits until the cache is as fresh as requested. A linearizable read falls back to the store if the cache lags.
-    async fn fresh(&self, context: &Context, fresh: Fresh) -> Result<Source, Status> {
+    async fn fresh(&self, context: &Context, fresh: Freshness) -> Result<Source, Status> {
         match fresh {
-            Fresh::Any => {
+            Freshness::Any => {
                 if !self.cache.head().synced && !self.cache.reached(0, context.deadline).await {
-                    return Err(Status::too_many_requests("the API server's cache is not filled yet", 1));
+                    return Err(Status::too_many_requests("the API server's watch cache has not synced yet", 1));
                 }
                 Ok(Source::Cache)
             }
-            Fresh::AtLeast(revision) => {
+            Freshness::AtLeast(revision) => {
                 let until = context.deadline.min(Instant::now() + REVISION_TIMEOUT);
                 if self.cache.reached(revision, until).await {
                     return Ok(Source::Cache);
                 }
                 Err(self.too_large(revision))
             }
-            Fresh::Newest => {
+            Freshness::Newest => {
                 let revision = self.reads.get(context.deadline).await?;
                 let until = context.deadline.min(Instant::now() + CACHE_TIMEOUT);
                 Ok(if self.cache.reached(revision, until).await { Source::Cache } else { Source::Store })
@@ -124,12 +124,12 @@ impl Engine {
 
     /// Waits until the cache has everything currently in the store. Returns false if it lags.
     pub(crate) async fn is_caught_up(&self, context: &Context) -> Result<bool, Status> {
-        Ok(matches!(self.fresh(context, Fresh::Newest).await?, Source::Cache))
+        Ok(matches!(self.fresh(context, Freshness::Newest).await?, Source::Cache))
     }
 
     /// Waits for the cache; unlike a read, a watch has no other source.
-    pub(crate) async fn fresh_cache(&self, context: &Context, fresh: Fresh) -> Result<(), Status> {
-        if fresh != Fresh::Newest {
+    pub(crate) async fn fresh_cache(&self, context: &Context, fresh: Freshness) -> Result<(), Status> {
+        if fresh != Freshness::Newest {
             return self.fresh(context, fresh).await.map(|_| ());
         }
         let revision = self.reads.get(context.deadline).await?;
@@ -137,9 +137,9 @@ impl Engine {
         if self.cache.reached(revision, until).await { Ok(()) } else { Err(self.too_large(revision)) }
     }
 
-    fn too_large(&self, asked: i64) -> Status {
+    fn too_large(&self, requested: i64) -> Status {
         let number = |revision: i64| u64::try_from(revision).unwrap_or(0);
-        Status::too_large_resource_version(number(asked), number(self.cache.head().revision), 1)
+        Status::too_large_resource_version(number(requested), number(self.cache.head().revision), 1)
     }
 
     /// Builds the selection of a list or watch.
@@ -152,21 +152,21 @@ impl Engine {
         for requirement in parsed.requirements() {
             if !known.contains(&requirement.field.as_str()) {
                 let field = &requirement.field;
-                let why = match kind.custom {
+                let reason = match kind.custom {
                     Some(_) => format!("field label not supported: {field}"),
                     None => fields::unknown_field(field, &known),
                 };
-                return Err(Status::bad_request(why));
+                return Err(Status::bad_request(reason));
             }
         }
         let shards = match options.shard_selector.as_str() {
             "" => None,
             text => {
-                let refuse = |error| Status::bad_request(format!("invalid shard selector: {error}"));
-                Some(Shards { resource: kind.group_resource(), selector: text.parse().map_err(refuse)? })
+                let reject = |error| Status::bad_request(format!("invalid shard selector: {error}"));
+                Some(Shards { resource: kind.group_resource(), selector: text.parse().map_err(reject)? })
             }
         };
-        let parsed = hold_to_name(parsed, &target.name)?;
+        let parsed = restrict_to_name(parsed, &target.name)?;
         let name = parsed.requires_exact("metadata.name").unwrap_or_default();
         let one = !name.is_empty() && (!kind.namespaced || !target.namespace.is_empty());
         let stored = self.codec(kind)?;
@@ -187,7 +187,7 @@ impl Engine {
         context: &Context,
         target: &Target,
         options: &ListOptions,
-    ) -> Result<ListAnswer, Status> {
+    ) -> Result<ListResponse, Status> {
         let selection = self.selection(target, options)?;
         let Some(early) = converted_selection::before_conversion(&target.kind, &selection) else {
             return self.list_selected(context, target, options, &selection).await;
@@ -205,7 +205,7 @@ impl Engine {
         target: &Target,
         options: &ListOptions,
         selection: &Selection,
-    ) -> Result<ListAnswer, Status> {
+    ) -> Result<ListResponse, Status> {
         if !options.continue_token.is_empty() {
             let token = Token::read(&options.continue_token)?;
             if options.revision.is_some_and(|revision| revision > 0) {
@@ -229,17 +229,17 @@ impl Engine {
         };
         if let Some(revision) = exact {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-            self.fresh(context, Fresh::AtLeast(revision)).await?;
+            self.fresh(context, Freshness::AtLeast(revision)).await?;
             return self.list_at(context, target, selection, revision, "", options.limit).await;
         }
         let limit = if options.revision == Some(0) { 0 } else { options.limit };
-        match self.fresh(context, Fresh::of(options.revision)).await? {
+        match self.fresh(context, Freshness::of(options.revision)).await? {
             Source::Cache => self.list_cached(target, selection, limit),
             Source::Store => self.list_at(context, target, selection, 0, "", limit).await,
         }
     }
 
-    fn list_cached(&self, target: &Target, selection: &Selection, limit: usize) -> Result<ListAnswer, Status> {
+    fn list_cached(&self, target: &Target, selection: &Selection, limit: usize) -> Result<ListResponse, Status> {
         let (snapshot, revision) = self.cache.snapshot(&target.kind.storage).ok_or_else(Status::unknown_resource)?;
         snapshot.check(selection)?;
         Ok(page_of(&target.kind, &snapshot, selection, limit, revision))
@@ -255,7 +255,7 @@ impl Engine {
         revision: i64,
         start: &str,
         limit: usize,
-    ) -> Result<ListAnswer, Status> {
+    ) -> Result<ListResponse, Status> {
         const STEP: usize = 500;
         let prefix = &selection.prefix;
         // A token's start ends in a zero byte, which makes it the first key after the one it names.
@@ -268,7 +268,7 @@ impl Engine {
         let step = if limit > 0 && selection.is_plain() { limit + 1 } else { STEP };
         loop {
             let page = Page { after: &after, limit: i64::try_from(step).unwrap_or(i64::MAX), revision: at };
-            let answer = self.client.page(prefix, page, context.deadline).await.map_err(|error| match error {
+            let response = self.client.page(prefix, page, context.deadline).await.map_err(|error| match error {
                 Error::Future => self.too_large(at),
                 Error::Compacted => Status::expired(format!(
                     "The provided from parameter is too old to display a consistent list result. \
@@ -277,10 +277,10 @@ impl Engine {
                 other => other.status(),
             })?;
             if at == 0 {
-                at = client::revision(&answer);
+                at = client::revision(&response);
             }
-            let (count, more) = (answer.count, answer.more);
-            for (index, kv) in answer.kvs.iter().enumerate() {
+            let (count, more) = (response.count, response.more);
+            for (index, kv) in response.kvs.iter().enumerate() {
                 let stored = self.decode_stored(&target.kind, kv).await?;
                 let key = stored.key.to_string();
                 if selection.holds(&stored) {
@@ -288,10 +288,10 @@ impl Engine {
                         let left = count - i64::try_from(index).unwrap_or(0);
                         let remaining = selection.is_plain().then_some(left);
                         let continue_token = Token::after(&items, prefix, at);
-                        return Ok(ListAnswer {
+                        return Ok(ListResponse {
                             continue_token,
                             remaining,
-                            ..ListAnswer::new(&target.kind, selection, items, at)
+                            ..ListResponse::new(&target.kind, selection, items, at)
                         });
                     }
                     items.push(Arc::new(stored));
@@ -299,7 +299,7 @@ impl Engine {
                 after = key;
             }
             if !more {
-                return Ok(ListAnswer::new(&target.kind, selection, items, at));
+                return Ok(ListResponse::new(&target.kind, selection, items, at));
             }
         }
     }
@@ -307,7 +307,7 @@ impl Engine {
 
 // === impl Fresh ===
 
-impl Fresh {
+impl Freshness {
     /// The freshness that a resourceVersion requests.
     pub(crate) fn of(revision: Option<u64>) -> Self {
         match revision {
@@ -320,7 +320,7 @@ impl Fresh {
 
 // === impl ListAnswer ===
 
-impl ListAnswer {
+impl ListResponse {
     /// A complete list of a selection.
     fn new(kind: &Arc<Kind>, selection: &Selection, items: Vec<Arc<Stored>>, revision: i64) -> Self {
         let shards = selection.shards.as_ref().map(|shards| shards.selector.clone());
@@ -329,7 +329,7 @@ impl ListAnswer {
 }
 
 /// A list or watch with a name was authorized for that name, and must select no other. Follows upstream's `listOpts`.
-fn hold_to_name(selector: fields::Selector, name: &str) -> Result<fields::Selector, Status> {
+fn restrict_to_name(selector: fields::Selector, name: &str) -> Result<fields::Selector, Status> {
     if name.is_empty() || selector.requires_exact("metadata.name") == Some(name) {
         Ok(selector)
     } else if selector.is_empty() {
@@ -339,20 +339,20 @@ fn hold_to_name(selector: fields::Selector, name: &str) -> Result<fields::Select
     }
 }
 
-fn page_of(kind: &Arc<Kind>, all: &Snapshot, selection: &Selection, limit: usize, revision: i64) -> ListAnswer {
-    let mut answer = ListAnswer::new(kind, selection, Vec::new(), revision);
+fn page_of(kind: &Arc<Kind>, all: &Snapshot, selection: &Selection, limit: usize, revision: i64) -> ListResponse {
+    let mut response = ListResponse::new(kind, selection, Vec::new(), revision);
     let mut rest = all.select(selection);
     if limit == 0 {
-        answer.items = rest.cloned().collect();
-        return answer;
+        response.items = rest.cloned().collect();
+        return response;
     }
-    answer.items = rest.by_ref().take(limit).cloned().collect();
+    response.items = rest.by_ref().take(limit).cloned().collect();
     let left = if selection.is_plain() { rest.count() } else { usize::from(rest.next().is_some()) };
     if left > 0 {
-        answer.continue_token = Token::after(&answer.items, &selection.prefix, revision);
-        answer.remaining = selection.is_plain().then(|| i64::try_from(left).unwrap_or(i64::MAX));
+        response.continue_token = Token::after(&response.items, &selection.prefix, revision);
+        response.remaining = selection.is_plain().then(|| i64::try_from(left).unwrap_or(i64::MAX));
     }
-    answer
+    response
 }
 
 /// Upstream's continue token.
@@ -377,8 +377,8 @@ impl Token {
     }
 
     fn read(text: &str) -> Result<Self, Status> {
-        let refuse = |why: String| Status::bad_request(format!("invalid continue token: {why}"));
-        let bad = |why: String| refuse(format!("continue key is not valid: {why}"));
+        let reject = |reason: String| Status::bad_request(format!("invalid continue token: {reason}"));
+        let bad = |reason: String| reject(format!("continue key is not valid: {reason}"));
         let bytes = BASE64.decode(text.trim_end_matches('=')).map_err(|error| {
             use base64::DecodeError::{InvalidByte, InvalidLastSymbol};
             let at = match error {
@@ -390,27 +390,27 @@ impl Token {
         let value = go_json::parse(&bytes).map_err(|error| bad(error.to_string()))?.value;
         if value["v"] != "meta.k8s.io/v1" {
             let version = value["v"].as_str().unwrap_or_default();
-            return Err(refuse(format!(
+            return Err(reject(format!(
                 "continue key is not valid: server does not recognize this encoded version {version}"
             )));
         }
         let revision = value["rv"].as_i64().unwrap_or(0);
         if revision == 0 {
-            return Err(refuse(
+            return Err(reject(
                 "continue key is not valid: incorrect encoded start resourceVersion (version meta.k8s.io/v1)"
                     .to_owned(),
             ));
         }
         let start = value["start"].as_str().unwrap_or_default();
         if start.is_empty() {
-            return Err(refuse(
+            return Err(reject(
                 "continue key is not valid: encoded start key empty (version meta.k8s.io/v1)".to_owned(),
             ));
         }
         // kube-apiserver's cache writes a leading slash; its storage layer does not.
         let start = start.strip_prefix('/').unwrap_or(start);
         if start.contains("/../") || start.starts_with("../") || start.starts_with('/') {
-            return Err(refuse(format!("continue key is not valid: {start}")));
+            return Err(reject(format!("continue key is not valid: {start}")));
         }
         Ok(Self { revision, start: start.to_owned() })
     }
@@ -436,18 +436,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_upstreams() {
+    fn continue_tokens_match_upstream() {
         let token = Token { revision: 7, start: "a/b\0".to_owned() };
         let read = Token::read(&token.write()).unwrap();
         assert_eq!((read.revision, read.start.as_str()), (7, "a/b\0"));
         let of_cache = BASE64.encode(r#"{"v":"meta.k8s.io/v1","rv":223,"start":"/a\u0000"}"#);
         assert_eq!(Token::read(&of_cache).unwrap().start, "a\0");
-        let refusal = Token::read("garbage").err().unwrap();
+        let rejection = Token::read("garbage").err().unwrap();
         assert_eq!(
-            refusal.message,
+            rejection.message,
             "invalid continue token: continue key is not valid: \
              invalid character '\\u0081' looking for beginning of value"
         );
-        assert_eq!(refusal.code, 400);
+        assert_eq!(rejection.code, 400);
     }
 }

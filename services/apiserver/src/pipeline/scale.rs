@@ -18,9 +18,9 @@ use trireme_machinery::{field, go, meta, tree};
 use super::engine::{Engine, Target};
 use super::mutation::Admit;
 use super::ownership::FieldManager;
-use super::update::{Change, check_place};
+use super::update::{Change, check_identity};
 use super::writing::Writing;
-use super::{Answer, ObjectAnswer, ObjectBody};
+use super::{ApiResponse, ObjectBody, ObjectResponse};
 use crate::contract::Context;
 use crate::input::bodies;
 use crate::input::options::WriteOptions;
@@ -51,13 +51,13 @@ impl Engine {
         target: &Target,
         change: &mut dyn Change,
         options: &WriteOptions,
-    ) -> Result<Answer, Status> {
+    ) -> Result<ApiResponse, Status> {
         let write = self.updating(context, target, SCALE, options, Admit::Yes);
         let mut rescale = Rescale { change, write, options, paths: paths(&target.kind)? };
         // Field ownership is tracked on the Scale. An empty manager prevents tracking it again on the object.
         let options = WriteOptions { field_manager: String::new(), ..options.clone() };
         let updated = self.update_object(context, target, SCALE, &mut rescale, &options, Admit::No).await?;
-        answer(&target.kind, &updated.object.value())
+        response_object(&target.kind, &updated.object.value())
     }
 }
 
@@ -89,8 +89,8 @@ impl Rescale<'_> {
         let (uid, own) = (meta::uid(scale), meta::uid(object));
         if !uid.is_empty() && uid != own {
             let resource = GroupResource::new(&*target.kind.group, format!("{}/{SCALE}", target.kind.plural));
-            let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own}");
-            return Err(Status::conflict(&resource, &target.name, why));
+            let reason = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own}");
+            return Err(Status::conflict(&resource, &target.name, reason));
         }
         Ok(replicas)
     }
@@ -107,7 +107,7 @@ impl Change for Rescale<'_> {
         ownership::scale::to_subresource(&object, &mut old, |version| self.replicas_in(version));
 
         let mut new = self.change.apply(Some(&old)).await?;
-        check_place(&mut new, self.write.target)?;
+        check_identity(&mut new, self.write.target)?;
         let manager = FieldManager { kind: kind()?, ..self.write.field_manager(self.options) };
         manager.track(Some(&old), &mut new).await;
         self.write.mutate(&mut new, Some(&old)).await?;
@@ -139,14 +139,14 @@ pub(super) fn kind() -> Result<&'static Arc<Kind>, Status> {
 }
 
 /// Returns the Scale of an object of the kind `parent`.
-pub(super) fn answer(parent: &Kind, object: &Value) -> Result<Answer, Status> {
+pub(super) fn response_object(parent: &Kind, object: &Value) -> Result<ApiResponse, Status> {
     let paths = paths(parent)?;
     if wanted(paths, object).is_none() {
         let path = go::quote(&paths.spec_replicas);
         return Err(Status::internal(format!("the spec replicas field {path} does not exist")));
     }
     let object = ObjectBody::Value(scale_of(paths, object));
-    Ok(Answer::Object(ObjectAnswer { code: 200, kind: Some(kind()?.clone()), object }))
+    Ok(ApiResponse::Object(ObjectResponse { code: 200, kind: Some(kind()?.clone()), object }))
 }
 
 fn paths(kind: &Kind) -> Result<&ScalePaths, Status> {

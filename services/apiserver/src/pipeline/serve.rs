@@ -8,11 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use trireme_machinery::status::Status;
 
-use super::Answer;
+use super::ApiResponse;
 use super::engine::Engine;
 use super::limit::Permit;
 use super::stages::Call;
-use crate::contract::record::Ending;
+use crate::contract::record::AuditGuard;
 use crate::contract::{Context, Request};
 
 /// The result for the REST or gRPC endpoint to send.
@@ -20,7 +20,7 @@ pub(crate) struct Served {
     /// The request context: warnings, ids, trace.
     pub(crate) context: Arc<Context>,
     /// The response or error.
-    pub(crate) outcome: Result<Answer, Status>,
+    pub(crate) outcome: Result<ApiResponse, Status>,
 }
 
 /// A request that the endpoint handles itself. Its response is reported with [`Engine::passed`].
@@ -57,9 +57,9 @@ impl Engine {
 
     /// Rejects a request that the endpoint cannot pass to the engine. An unauthorized caller gets only the
     /// authorization error.
-    pub(crate) async fn refuse(&self, request: &Request, refusal: Status) -> Served {
+    pub(crate) async fn reject(&self, request: &Request, rejection: Status) -> Served {
         let (call, permit) = self.enter(request).await;
-        let outcome = permit.and(Err(refusal));
+        let outcome = permit.and(Err(rejection));
         self.respond(call, request, outcome).await
     }
 
@@ -70,13 +70,13 @@ impl Engine {
                 self.audit_if_abandoned(&call.context, request);
                 Ok(Admitted { call, _permit: permit })
             }
-            (call, Err(refusal)) => Err(Box::new(self.respond(call, request, Err(refusal)).await)),
+            (call, Err(rejection)) => Err(Box::new(self.respond(call, request, Err(rejection)).await)),
         }
     }
 
     /// Reports that an admitted request's response has started. Drop the result when the response ends.
-    pub(crate) async fn passed(&self, admitted: &Admitted, request: &Request, code: u16) -> Option<Ending> {
-        self.finish(&admitted.call, request, &Ok(Answer::written_elsewhere(code))).await
+    pub(crate) async fn passed(&self, admitted: &Admitted, request: &Request, code: u16) -> Option<AuditGuard> {
+        self.finish(&admitted.call, request, &Ok(ApiResponse::proxied(code))).await
     }
 
     /// The stages before a request is executed, in order. A rejected request still has a [`Call`], because it is
@@ -89,8 +89,8 @@ impl Engine {
         };
         let identified = identified.await;
         let audited = self.audit_arrival(&mut context, request).await;
-        if let Err(refusal) = audited.and(identified) {
-            return (Call::untraced(context, arrived), Err(refusal));
+        if let Err(rejection) = audited.and(identified) {
+            return (Call::untraced(context, arrived), Err(rejection));
         }
         let flow = self.classify(&mut context, request, arrived);
         let call = self.start_trace(context, request, arrived);
@@ -103,11 +103,11 @@ impl Engine {
         (call, permit)
     }
 
-    async fn respond(&self, call: Call, request: &Request, mut outcome: Result<Answer, Status>) -> Served {
+    async fn respond(&self, call: Call, request: &Request, mut outcome: Result<ApiResponse, Status>) -> Served {
         let finished = self.finish(&call, request, &outcome);
         let ending = finished.await;
-        if let (Ok(answer), Some(ending)) = (&mut outcome, ending) {
-            answer.ends_with(ending);
+        if let (Ok(response), Some(ending)) = (&mut outcome, ending) {
+            response.ends_with(ending);
         }
         Served { context: call.context, outcome }
     }

@@ -17,14 +17,14 @@ use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_STATUS, OBJECT, REVISION};
 
 use super::engine::Engine;
-use super::limit::{Permit, is_long};
-use super::{Answer, audit, measure};
+use super::limit::{Permit, is_long_running};
+use super::{ApiResponse, audit, measure};
 use crate::auth::{Attributes, Selectors, impersonation};
 use crate::contract::context::Impersonator;
-use crate::contract::record::{Ending, Terms};
+use crate::contract::record::{AuditGuard, AuditSettings};
 use crate::contract::user::ANONYMOUS;
 use crate::contract::{Context, Credentials, Request, UserInfo};
-use crate::error::overdue;
+use crate::error::timed_out;
 use crate::flowcontrol::Flow;
 
 /// The extra time after the client's timeout in which a request may report that it timed out.
@@ -69,13 +69,13 @@ impl Call {
     pub(super) async fn run(
         &self,
         permit: Result<Permit, Status>,
-        work: impl Future<Output = Result<Answer, Status>>,
-    ) -> Result<Answer, Status> {
+        work: impl Future<Output = Result<ApiResponse, Status>>,
+    ) -> Result<ApiResponse, Status> {
         let permit = permit?;
         // Pinned here, so that the wrappers hold a reference instead of copies of a large future.
         let work = pin!(work);
         let mut outcome = self.isolated(self.within_deadline(work)).await;
-        if let Ok(Answer::Watch(watcher)) = &mut outcome {
+        if let Ok(ApiResponse::Watch(watcher)) = &mut outcome {
             watcher.begins_from(permit, self.context.deadline);
         }
         outcome
@@ -91,10 +91,10 @@ impl Call {
 
     /// Cancels `work` at the deadline, unless the request is long-running.
     pub(super) async fn within_deadline<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        if is_long(&self.context.info) {
+        if is_long_running(&self.context.info) {
             return work.await;
         }
-        timeout_at(self.context.deadline + TIMEOUT_GRACE, work).await.unwrap_or_else(|_| Err(overdue()))
+        timeout_at(self.context.deadline + TIMEOUT_GRACE, work).await.unwrap_or_else(|_| Err(timed_out()))
     }
 }
 
@@ -116,23 +116,26 @@ impl Engine {
 
     /// Returns the request's deadline.
     pub(super) fn deadline(&self, request: &Request, arrived: Instant) -> Result<Instant, Status> {
-        let most = self.request_timeout;
+        let max = self.request_timeout;
         // Long-running requests have their own timeouts, and a proxied request's parameters belong to its backend.
-        if is_long(&request.info) {
-            return Ok(arrived + most);
+        if is_long_running(&request.info) {
+            return Ok(arrived + max);
         }
-        let Some(text) = request.param("timeout").filter(|text| !text.is_empty()) else { return Ok(arrived + most) };
-        let asked = duration::parse(text)
-            .map_err(|why| Status::bad_request(format!("invalid timeout specified in the request URL - {why}")))?;
+        let Some(text) = request.param("timeout").filter(|text| !text.is_empty()) else { return Ok(arrived + max) };
+        let requested = duration::parse(text).map_err(|reason| {
+            Status::bad_request(format!("invalid timeout specified in the request URL - {reason}"))
+        })?;
         // A zero or negative timeout counts as unset.
-        let asked = u64::try_from(asked).ok().filter(|nanoseconds| *nanoseconds > 0).map(Duration::from_nanos);
-        Ok(arrived + asked.map_or(most, |asked| asked.min(most)))
+        let requested = u64::try_from(requested).ok().filter(|nanoseconds| *nanoseconds > 0).map(Duration::from_nanos);
+        Ok(arrived + requested.map_or(max, |requested| requested.min(max)))
     }
 
     /// Sets the request's user. A failure that occurred while the server was starting is retried.
     pub(super) async fn authenticate(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
         match self.identify(context, request).await {
-            Err(refusal) if self.warmed(&refusal, context.deadline).await => self.identify(context, request).await,
+            Err(rejection) if self.became_ready(&rejection, context.deadline).await => {
+                self.identify(context, request).await
+            }
             outcome => outcome,
         }
     }
@@ -142,7 +145,7 @@ impl Engine {
         let request = Request { credentials, ..Request::default() };
         let (mut context, _) = Self::new_context(&request);
         match self.verify_credentials(&mut context, &request).await {
-            Err(refusal) if self.warmed(&refusal, context.deadline).await => {
+            Err(rejection) if self.became_ready(&rejection, context.deadline).await => {
                 self.verify_credentials(&mut context, &request).await?;
             }
             outcome => outcome?,
@@ -170,7 +173,7 @@ impl Engine {
             return Ok(());
         }
         let (caller, attributes) = (&context.user, Attributes::of(&request.info));
-        let authorizer = self.parts()?.authorizer.judge();
+        let authorizer = self.parts()?.authorizer.decider();
         let resolve = || impersonation::apply(&authorizer, caller, &attributes, headers);
         let other = authorizer.settle(context.deadline, resolve).await?;
         if let Some(other) = other {
@@ -184,13 +187,13 @@ impl Engine {
     pub(super) async fn audit_arrival(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
         let Some(audit) = &self.audit else { return Ok(()) };
         let caller = context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user);
-        context.audit = audit.terms(Some(caller).filter(|caller| caller.is_known()), &context.info);
+        context.audit = audit.settings(Some(caller).filter(|caller| caller.is_known()), &context.info);
         if audit.received(context, request).await {
             return Ok(());
         }
         metrics::counter!("apiserver_audit_requests_rejected_total").increment(1);
         // No further audit events are recorded for it.
-        context.audit = Terms::default();
+        context.audit = AuditSettings::default();
         Err(Status::internal("failed to store audit event"))
     }
 
@@ -218,27 +221,27 @@ impl Engine {
         let attributes = Attributes::of(&context.info).selecting(&selectors);
         let authorizer = &self.parts()?.authorizer;
         let mut decision = authorizer.authorize(context, &attributes).await;
-        let mut refusal = decision.refusal(&context.user, &attributes);
-        if let Some(first) = &refusal
-            && self.warmed(first, context.deadline).await
+        let mut rejection = decision.rejection(&context.user, &attributes);
+        if let Some(first) = &rejection
+            && self.became_ready(first, context.deadline).await
         {
             decision = authorizer.authorize(context, &attributes).await;
-            refusal = decision.refusal(&context.user, &attributes);
+            rejection = decision.rejection(&context.user, &attributes);
         }
         if self.audit.is_some() {
-            let is_undecided = refusal.is_some() && decision.error.is_some();
+            let is_undecided = rejection.is_some() && decision.error.is_some();
             if !is_undecided {
-                context.annotate("authorization.k8s.io/decision", if refusal.is_none() { "allow" } else { "forbid" });
+                context.annotate("authorization.k8s.io/decision", if rejection.is_none() { "allow" } else { "forbid" });
             }
             let reason = if is_undecided { "internal error".to_owned() } else { decision.reason };
             context.annotate("authorization.k8s.io/reason", reason);
         }
-        match refusal {
-            Some(refusal) => Err(refusal),
+        match rejection {
+            Some(rejection) => Err(rejection),
             // Fail-open webhooks time out at the deadline, which the client chooses. Stop here, so that it cannot
             // bypass them.
-            None if context.remaining().is_zero() => Err(overdue()),
-            None if request.info.is_resource => self.filled(context.deadline).await,
+            None if context.remaining().is_zero() => Err(timed_out()),
+            None if request.info.is_resource => self.cache_synced(context.deadline).await,
             None => Ok(()),
         }
     }
@@ -254,7 +257,7 @@ impl Engine {
     }
 
     /// Executes the request. It is audited even if the client disconnects, since it may still take effect.
-    pub(super) async fn execute(&self, call: &Call, request: &Request) -> Result<Answer, Status> {
+    pub(super) async fn execute(&self, call: &Call, request: &Request) -> Result<ApiResponse, Status> {
         let context = &call.context;
         let mut in_flight = InFlight { engine: self, context, request, is_over: false };
         let outcome = if self.is_costly(request) {
@@ -277,22 +280,22 @@ impl Engine {
         &self,
         call: &Call,
         request: &Request,
-        outcome: &Result<Answer, Status>,
-    ) -> impl Future<Output = Option<Ending>> + use<> {
+        outcome: &Result<ApiResponse, Status>,
+    ) -> impl Future<Output = Option<AuditGuard>> + use<> {
         let Call { context, span, arrived } = call;
-        let code = outcome.as_ref().map_or_else(|status| status.code, Answer::code);
-        context.forget_ending();
+        let code = outcome.as_ref().map_or_else(|status| status.code, ApiResponse::code);
+        context.disarm_audit_guard();
         end_trace(call, outcome, code);
         measure::count(&self.kinds(), request, code, arrived.elapsed());
         let record = self.audit.as_ref().and_then(|audit| {
             let step = span.in_scope(|| context.step("audit"));
-            audit.answered(context, request, outcome, code, step)
+            audit.responded(context, request, outcome, code, step)
         });
         audit::store(record)
     }
 }
 
-fn end_trace(Call { context, span, .. }: &Call, outcome: &Result<Answer, Status>, code: u16) {
+fn end_trace(Call { context, span, .. }: &Call, outcome: &Result<ApiResponse, Status>, code: u16) {
     context.trace.close();
     if context.trace.own().is_none() {
         return;
@@ -302,8 +305,8 @@ fn end_trace(Call { context, span, .. }: &Call, outcome: &Result<Answer, Status>
         span.attribute(REVISION, context.written());
     }
     // A create request has no name in its path.
-    if let (Ok(Answer::Object(answer)), "") = (outcome, context.info.name.as_str()) {
-        span.attribute(OBJECT, answer.object.name().to_owned());
+    if let (Ok(ApiResponse::Object(response)), "") = (outcome, context.info.name.as_str()) {
+        span.attribute(OBJECT, response.object.name().to_owned());
     }
     if code >= 500 {
         span.attribute(ERROR_TYPE, code.to_string());

@@ -17,42 +17,42 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the default roles have been reconciled once.
 pub(super) struct Roles {
-    there: watch::Sender<bool>,
+    ready: watch::Sender<bool>,
 }
 
 impl Default for Roles {
     fn default() -> Self {
-        Self { there: watch::Sender::new(false) }
+        Self { ready: watch::Sender::new(false) }
     }
 }
 
 impl Engine {
     /// Marks the default roles as present. Denials are final from now on.
-    pub(crate) fn roles_are_there(&self) {
-        self.roles.there.send_if_modified(|there| !std::mem::replace(there, true));
+    pub(crate) fn mark_roles_ready(&self) {
+        self.roles.ready.send_if_modified(|ready| !std::mem::replace(ready, true));
     }
 
     /// Waits until the watch cache has synced.
-    pub(crate) async fn filled(&self, deadline: Instant) -> Result<(), Status> {
+    pub(crate) async fn cache_synced(&self, deadline: Instant) -> Result<(), Status> {
         if self.cache.head().synced || self.cache.reached(0, deadline.min(Instant::now() + TIMEOUT)).await {
             return Ok(());
         }
-        Err(Status::too_many_requests("the API server's cache is not filled yet", 1))
+        Err(Status::too_many_requests("the API server's watch cache has not synced yet", 1))
     }
 
     /// Whether a rejection should be re-evaluated, because the server was still starting and has now finished.
-    pub(crate) async fn warmed(&self, refusal: &Status, deadline: Instant) -> bool {
-        let mut there = self.roles.there.subscribe();
-        if !matches!(refusal.code, 401 | 403) || *there.borrow_and_update() {
+    pub(crate) async fn became_ready(&self, rejection: &Status, deadline: Instant) -> bool {
+        let mut ready = self.roles.ready.subscribe();
+        if !matches!(rejection.code, 401 | 403) || *ready.borrow_and_update() {
             return false;
         }
-        let patience = Instant::now() + TIMEOUT;
-        if timeout_at(deadline.min(patience), there.wait_for(|there| *there)).await.is_ok() {
+        let give_up_at = Instant::now() + TIMEOUT;
+        if timeout_at(deadline.min(give_up_at), ready.wait_for(|ready| *ready)).await.is_ok() {
             return self.caught_up(deadline).await;
         }
-        if Instant::now() >= patience {
+        if Instant::now() >= give_up_at {
             tracing::warn!("timed out waiting for the default roles");
-            self.roles_are_there();
+            self.mark_roles_ready();
         }
         false
     }

@@ -20,14 +20,14 @@ use crate::contract::user::MONITORING;
 use crate::contract::{Context, Request, Stored};
 
 /// One in this many reads that belong to no trace starts its own.
-const READS: u32 = 100;
+const READ_SAMPLE_RATE: u32 = 100;
 
 impl Engine {
     /// Returns the request's span, which is open unless it waits for the object.
     pub(super) fn open_span(&self, request: &Request, context: &Context) -> Span {
         let carried = Hop::Apiserver.carry(request.traceparent);
         // Most requests return here, before any span attributes are formatted.
-        if !is_traced(request) || !(is_missed(request, carried) || rand::random_ratio(1, READS)) {
+        if !is_traced(request) || !(needs_span(request, carried) || rand::random_ratio(1, READ_SAMPLE_RATE)) {
             return Span::none();
         }
         let user = &context.user;
@@ -128,7 +128,7 @@ fn is_traced(request: &Request) -> bool {
 }
 
 /// Whether the request always needs a span: it has effects, or belongs to a kubectl command or a recorded trace.
-fn is_missed(request: &Request, carried: Option<TraceParent>) -> bool {
+fn needs_span(request: &Request, carried: Option<TraceParent>) -> bool {
     let info = &request.info;
     // WebSocket clients start these with a GET.
     let acts = info.writes() || matches!(info.subresource.as_str(), "exec" | "attach" | "portforward");
@@ -159,18 +159,18 @@ mod tests {
     use crate::contract::RequestInfo;
 
     #[test]
-    fn reads_of_nobodys_trace_are_not_missed() {
-        let is_missed = |method: &str, path: &str, session: Option<&str>, caller: Option<TraceParent>| {
+    fn untraced_reads_need_no_span() {
+        let needs_span = |method: &str, path: &str, session: Option<&str>, caller: Option<TraceParent>| {
             let info = RequestInfo::parse(method, path, false, None);
-            is_missed(&Request { info, session: session.map(str::to_owned), ..Request::default() }, caller)
+            needs_span(&Request { info, session: session.map(str::to_owned), ..Request::default() }, caller)
         };
         let caller = |sampled| TraceParent::new([1; 16], [2; 8], sampled);
         let (pods, exec) = ("/api/v1/namespaces/a/pods", "/api/v1/namespaces/a/pods/p/exec");
-        assert!(!is_missed("GET", pods, None, None));
-        assert!(!is_missed("GET", pods, None, caller(false)));
-        assert!(is_missed("GET", pods, None, caller(true)));
-        assert!(is_missed("GET", pods, Some("session"), None));
-        assert!(is_missed("POST", pods, None, None));
-        assert!(is_missed("GET", exec, None, None));
+        assert!(!needs_span("GET", pods, None, None));
+        assert!(!needs_span("GET", pods, None, caller(false)));
+        assert!(needs_span("GET", pods, None, caller(true)));
+        assert!(needs_span("GET", pods, Some("session"), None));
+        assert!(needs_span("POST", pods, None, None));
+        assert!(needs_span("GET", exec, None, None));
     }
 }

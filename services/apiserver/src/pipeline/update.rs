@@ -16,8 +16,8 @@ use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
 use super::writing::{Base, Old, Tried, Writing};
 use crate::admission::Operation;
-use crate::contract::{Companion, Context, Stored};
-use crate::error::overdue;
+use crate::contract::{Context, LinkedWrite, Stored};
+use crate::error::timed_out;
 use crate::input::options::{WriteOptions, parse_unsigned};
 use crate::input::revision_data;
 
@@ -106,10 +106,10 @@ impl Engine {
             base = match self.try_update(&write, &key, &base, change, options).await {
                 Ok(Ok(updated)) => return Ok(updated),
                 Ok(Err(moved)) => moved,
-                Err(refusal) => write.newer(&key, &base, refusal).await?,
+                Err(rejection) => write.newer(&key, &base, rejection).await?,
             };
         }
-        Err(overdue())
+        Err(timed_out())
     }
 
     /// The write of an update.
@@ -130,7 +130,7 @@ impl Engine {
             options: options.object("UpdateOptions"),
             dry_run: options.dry_run,
             admit,
-            sheds_managers: !options.owned,
+            may_drop_managers: !options.owned,
             sent: Default::default(),
         }
     }
@@ -145,14 +145,14 @@ impl Engine {
     ) -> Tried<Updated> {
         let target = write.target;
         let Some(stored) = &base.stored else {
-            return self.update_of_nothing(write, key, change, options).await;
+            return self.create_on_update(write, key, change, options).await;
         };
         if let Some(uid) = change.uid().filter(|uid| **uid != *stored.uid) {
             return Err(uid_conflict(target, key, uid, &stored.uid));
         }
         let old = self.convert(&target.kind, stored).await?;
         let mut new = change.apply(Some(&old)).await?;
-        check_place(&mut new, target)?;
+        check_identity(&mut new, target)?;
         // The API server's own writes are tracked only if it makes them in its own name.
         if write.admit == Admit::Yes || !options.field_manager.is_empty() {
             write.field_manager(options).track(Some(&old), &mut new).await;
@@ -160,7 +160,7 @@ impl Engine {
         write.mutate(&mut new, Some(&old)).await?;
         check_version(target, &mut new, stored)?;
         keep_system_fields(&mut new, &old);
-        let companions = write.judge(&mut new, Some((stored, &old))).await?;
+        let linked_writes = write.validate(&mut new, Some((stored, &old))).await?;
         change.allow(&new, &old).await?;
 
         if same(&new, &old) {
@@ -170,7 +170,7 @@ impl Engine {
                 return Ok(Err(Base { stored: newest, fresh: true }));
             };
             if !self.is_stale(&target.kind, current, &old).await? {
-                let object = self.answer(&target.kind, stored.clone()).await?;
+                let object = self.response_object(&target.kind, stored.clone()).await?;
                 return Ok(Ok(Updated { object, created: false }));
             }
             // The field managers keep their timestamps.
@@ -179,11 +179,11 @@ impl Engine {
         if options.dry_run {
             return Ok(Ok(Updated { object: super::versions::dry_run_result(&target.kind, new), created: false }));
         }
-        self.write_update(write, key, (stored, &old), new, companions).await
+        self.write_update(write, key, (stored, &old), new, linked_writes).await
     }
 
     /// Creates the missing target of an update, if the change allows that.
-    async fn update_of_nothing(
+    async fn create_on_update(
         &self,
         write: &Writing<'_>,
         key: &str,
@@ -198,16 +198,16 @@ impl Engine {
             return Err(uid_conflict(target, key, uid, ""));
         }
         let mut object = change.apply(None).await?;
-        check_place(&mut object, target)?;
+        check_identity(&mut object, target)?;
         meta::set_resource_version(&mut object, "");
         match self.create_object(write.context, target, object, options, write.admit).await {
             Ok(object) => Ok(Ok(Updated { object, created: true })),
             // Another client created it first, so update that object.
-            Err(refusal) if refusal.reason == Reason::AlreadyExists => {
+            Err(rejection) if rejection.reason == Reason::AlreadyExists => {
                 let newest = write.newest(key).await?;
-                if newest.stored.is_some() { Ok(Err(newest)) } else { Err(refusal) }
+                if newest.stored.is_some() { Ok(Err(newest)) } else { Err(rejection) }
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         }
     }
 
@@ -218,16 +218,16 @@ impl Engine {
         key: &str,
         old: Old<'_>,
         new: Value,
-        mut companions: Vec<Companion>,
+        mut linked_writes: Vec<LinkedWrite>,
     ) -> Tried<Updated> {
         let (kind, (_, before)) = (&write.target.kind, old);
         let (new, last) = if is_done(kind, &new, before) {
-            companions.extend(self.companions_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default());
+            linked_writes.extend(self.linked_writes_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default());
             (None, Some(self.as_if_stored(kind, new).await?))
         } else {
             (Some(new), None)
         };
-        let stored = match write.replace(key, old, new, companions).await? {
+        let stored = match write.replace(key, old, new, linked_writes).await? {
             Ok(stored) => stored,
             Err(moved) => return Ok(Err(moved)),
         };
@@ -237,23 +237,24 @@ impl Engine {
                 meta::set_resource_version(&mut last, &stored.revision.to_string());
                 ObjectBody::Value(last)
             }
-            None => self.answer(kind, stored).await?,
+            None => self.response_object(kind, stored).await?,
         };
         Ok(Ok(Updated { object, created: false }))
     }
 }
 
 /// Checks that the object's namespace and name match the path.
-pub(super) fn check_place(object: &mut Value, target: &Target) -> Result<(), Status> {
+pub(super) fn check_identity(object: &mut Value, target: &Target) -> Result<(), Status> {
     mutation::match_namespace(object, &target.namespace)?;
-    let (name, asked) = (meta::name(object), &target.name);
+    let (name, requested) = (meta::name(object), &target.name);
     if name.is_empty() {
-        let why = format!("the name of the object ({asked} based on URL) was undeterminable: name must be provided");
-        return Err(Status::bad_request(why));
+        let reason =
+            format!("the name of the object ({requested} based on URL) was undeterminable: name must be provided");
+        return Err(Status::bad_request(reason));
     }
-    if name != asked {
-        let why = format!("the name of the object ({name}) does not match the name on the URL ({asked})");
-        return Err(Status::bad_request(why));
+    if name != requested {
+        let reason = format!("the name of the object ({name}) does not match the name on the URL ({requested})");
+        return Err(Status::bad_request(reason));
     }
     Ok(())
 }
@@ -261,8 +262,8 @@ pub(super) fn check_place(object: &mut Value, target: &Target) -> Result<(), Sta
 /// The object's resourceVersion must be current. The kind decides whether it may be omitted.
 fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<(), Status> {
     let kind = &target.kind;
-    let asked = meta::resource_version(new);
-    if asked.is_empty() || asked == "0" {
+    let requested = meta::resource_version(new);
+    if requested.is_empty() || requested == "0" {
         if !kind.rules.unconditional_update {
             let at = Path::new("metadata").child("resourceVersion");
             let errors = vec![field::invalid(&at, &0, "must be specified for an update")];
@@ -273,11 +274,11 @@ fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<()
         meta::set_resource_version(new, &stored.revision.to_string());
         return Ok(());
     }
-    if asked == stored.revision.to_string() {
+    if requested == stored.revision.to_string() {
         return Ok(());
     }
-    if let Err(why) = parse_unsigned(asked) {
-        return Err(Status::failure(500, Reason::Unknown, why));
+    if let Err(reason) = parse_unsigned(requested) {
+        return Err(Status::failure(500, Reason::Unknown, reason));
     }
     Err(Status::conflict(&target.resource(), &target.name, MODIFIED))
 }
@@ -342,11 +343,11 @@ fn uid_conflict(target: &Target, key: &str, wanted: &str, found: &str) -> Status
 
 /// Upstream's storage message for an object at a key whose `field` does not match the precondition.
 pub(crate) fn precondition_failed(key: &str, field: &str, wanted: &str, found: &str) -> String {
-    let why = format!("Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
-    invalid_object(key, &why)
+    let reason = format!("Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
+    invalid_object(key, &reason)
 }
 
 /// Upstream's storage message for a write rejected because of the object at a key.
-pub(super) fn invalid_object(key: &str, why: &str) -> String {
-    format!("StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: {why}")
+pub(super) fn invalid_object(key: &str, reason: &str) -> String {
+    format!("StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: {reason}")
 }

@@ -11,7 +11,7 @@ use trireme_machinery::gvk::split_api_version;
 use trireme_machinery::status::Status;
 
 use super::engine::Engine;
-use super::{ListAnswer, ObjectBody, mutation};
+use super::{ListResponse, ObjectBody, mutation};
 use crate::contract::Stored;
 use crate::conversion::{Converter, is_by_webhook};
 use crate::storage::codec::{self, Codec};
@@ -28,15 +28,15 @@ impl Engine {
 
     /// Converts the object to the requested version.
     pub(crate) async fn convert(&self, kind: &Arc<Kind>, stored: &Arc<Stored>) -> Result<Value, Status> {
-        Ok(match self.answer(kind, stored.clone()).await? {
+        Ok(match self.response_object(kind, stored.clone()).await? {
             ObjectBody::Stored(stored) => stored.value(),
             ObjectBody::Value(value) => value,
         })
     }
 
     /// Returns a written object in the requested version.
-    pub(crate) async fn answer(&self, kind: &Arc<Kind>, stored: Arc<Stored>) -> Result<ObjectBody, Status> {
-        Ok(mutation::answer(kind, self.in_version(kind, stored).await?))
+    pub(crate) async fn response_object(&self, kind: &Arc<Kind>, stored: Arc<Stored>) -> Result<ObjectBody, Status> {
+        Ok(mutation::response_object(kind, self.in_version(kind, stored).await?))
     }
 
     /// Converts an object to the storage version.
@@ -72,11 +72,11 @@ impl Engine {
             return Ok(stored);
         }
         let converted = in_version(&self.parts()?.converter, kind, vec![stored]).await?;
-        converted.into_iter().next().ok_or_else(|| Status::internal("a conversion of nothing"))
+        converted.into_iter().next().ok_or_else(|| Status::internal("conversion returned no object"))
     }
 
     /// Converts a list to the requested version, all objects together.
-    pub(crate) async fn list_in_version(&self, mut list: ListAnswer) -> Result<ListAnswer, Status> {
+    pub(crate) async fn list_in_version(&self, mut list: ListResponse) -> Result<ListResponse, Status> {
         if is_by_webhook(&list.kind) {
             list.items = in_version(&self.parts()?.converter, &list.kind, list.items).await?;
         }

@@ -15,24 +15,24 @@ use trireme_machinery::status::Status;
 use super::converted_selection::{UnfilteredEvents, before_conversion};
 use super::engine::{Engine, Target};
 use super::limit::Permit;
-use super::read::Fresh;
+use super::read::Freshness;
 use super::versions;
 use crate::cache::{Begin, Cache, Change, Dispatch, Event, Head, Selection, Subscription, queue};
-use crate::contract::record::Ending;
+use crate::contract::record::AuditGuard;
 use crate::contract::{Context, Stored};
 use crate::conversion::{Converter, is_by_webhook};
 use crate::flowcontrol::Watching;
 use crate::input::options::ListOptions;
 
 /// How often a watcher that wants bookmarks gets one.
-const BOOKMARKS: Duration = Duration::from_secs(60);
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long before its end a watch sends a last bookmark.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 
 /// How long after its timeout a watch may still be blocked on a client that does not read.
 const STALL_GRACE: Duration = Duration::from_secs(5);
 /// The maximum duration of a watch: one year.
-const LONGEST: Duration = Duration::from_hours(365 * 24);
+const MAX_DURATION: Duration = Duration::from_hours(365 * 24);
 
 /// An item of a watch stream.
 #[derive(Debug, Clone)]
@@ -60,9 +60,9 @@ pub(crate) struct Watcher {
     /// When the next bookmark is due.
     bookmark: Option<Instant>,
     /// The timer for the end or the next bookmark. It is reused so that an event does not create a timer per watcher.
-    alarm: Pin<Box<Sleep>>,
+    timer: Pin<Box<Sleep>>,
     /// The revisions of pending progress requests, in order. Each gets its own response.
-    asked: VecDeque<i64>,
+    requested: VecDeque<i64>,
     ended: bool,
     /// Set if a webhook converts the objects.
     converter: Option<Converter>,
@@ -71,7 +71,7 @@ pub(crate) struct Watcher {
     /// Counts this watch, since writes cost more the more watchers there are.
     pub(super) counted: Option<Watching>,
     /// Records the watch's end.
-    pub(super) ending: Option<Ending>,
+    pub(super) ending: Option<AuditGuard>,
     /// Dropped once the initial events have been delivered.
     begins: Option<oneshot::Sender<()>>,
 }
@@ -97,8 +97,8 @@ impl Engine {
         if let Some((snapshot, _)) = self.cache.snapshot(&target.kind.storage) {
             snapshot.check(taken)?;
         }
-        let asked = options.timeout.filter(|time| !time.is_zero()).map(|time| time.min(LONGEST));
-        let time = asked.unwrap_or_else(|| self.min_watch.mul_f64(rand::rng().random_range(1.0..2.0)));
+        let requested = options.timeout.filter(|time| !time.is_zero()).map(|time| time.min(MAX_DURATION));
+        let time = requested.unwrap_or_else(|| self.min_watch.mul_f64(rand::rng().random_range(1.0..2.0)));
         let mut watcher = Watcher::new(target.kind.clone(), &self.cache, Instant::now() + time);
         watcher.bookmark = options.bookmarks.then(|| next_bookmark(watcher.end));
         if is_by_webhook(&target.kind) {
@@ -107,7 +107,7 @@ impl Engine {
         watcher.unfiltered = early.is_some().then(|| UnfilteredEvents::new(selection.clone()));
         match subscribed {
             Err(too_old) => {
-                let text = format!("too old resource version: {} ({})", too_old.asked, too_old.oldest);
+                let text = format!("too old resource version: {} ({})", too_old.requested, too_old.oldest);
                 watcher.fail(Status::expired(text));
             }
             Ok(subscription) => watcher.begin(subscription, taken, &selection, options).await?,
@@ -117,13 +117,13 @@ impl Engine {
 }
 
 /// Returns where a watch starts, and how fresh the cache must be. `None` starts at the cache's latest revision by then.
-fn begin(options: &ListOptions) -> (Option<Begin>, Fresh) {
+fn begin(options: &ListOptions) -> (Option<Begin>, Freshness) {
     match (options.initial_events, options.revision) {
-        (Some(true), revision) => (Some(Begin::Now), Fresh::of(revision)),
-        (Some(false), None | Some(0)) => (None, Fresh::Newest),
-        (None, None) => (Some(Begin::Now), Fresh::Newest),
-        (None, Some(0)) => (Some(Begin::Now), Fresh::Any),
-        (_, Some(revision)) => (Some(Begin::After(i64::try_from(revision).unwrap_or(i64::MAX))), Fresh::Any),
+        (Some(true), revision) => (Some(Begin::Now), Freshness::of(revision)),
+        (Some(false), None | Some(0)) => (None, Freshness::Newest),
+        (None, None) => (Some(Begin::Now), Freshness::Newest),
+        (None, Some(0)) => (Some(Begin::Now), Freshness::Any),
+        (_, Some(revision)) => (Some(Begin::After(i64::try_from(revision).unwrap_or(i64::MAX))), Freshness::Any),
     }
 }
 
@@ -140,8 +140,8 @@ impl Watcher {
             reached: 0,
             end,
             bookmark: None,
-            alarm: Box::pin(sleep_until(end)),
-            asked: VecDeque::new(),
+            timer: Box::pin(sleep_until(end)),
+            requested: VecDeque::new(),
             ended: false,
             converter: None,
             unfiltered: None,
@@ -193,27 +193,27 @@ impl Watcher {
 
     /// Requests a progress notification once everything up to `revision` is delivered. Each request gets its own
     /// response, because clients count them.
-    pub(crate) fn ask(&mut self, revision: i64) {
-        self.asked.push_back(revision);
+    pub(crate) fn request_progress(&mut self, revision: i64) {
+        self.requested.push_back(revision);
     }
 
     /// Holds the request's slot until the initial events are delivered, unless the client does not read them in time.
-    pub(super) fn begins_from(&mut self, place: Permit, deadline: Instant) {
+    pub(super) fn begins_from(&mut self, permit: Permit, deadline: Instant) {
         if self.ready.is_empty() {
             return;
         }
-        let (begins, begun) = oneshot::channel();
+        let (begins, started) = oneshot::channel();
         self.begins = Some(begins);
         tokio::spawn(async move {
-            let _ = timeout_at(deadline, begun).await;
-            drop(place);
+            let _ = timeout_at(deadline, started).await;
+            drop(permit);
         });
     }
 
     /// Returns the next item, or `None` at the end. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<WatchItem> {
         loop {
-            self.judge().await;
+            self.filter_converted().await;
             self.convert().await;
             if let Some(item) = self.ready.pop_front() {
                 return Some(item);
@@ -240,7 +240,7 @@ impl Watcher {
                 Err(TryRecvError::Empty) => {}
             }
             self.reached = self.reached.max(head);
-            if self.asked.pop_front_if(|asked| *asked <= self.reached).is_some() {
+            if self.requested.pop_front_if(|requested| *requested <= self.reached).is_some() {
                 return Some(WatchItem::Progress(self.reached));
             }
             if self.bookmark.is_some_and(|due| due <= now) {
@@ -248,8 +248,8 @@ impl Watcher {
                 return Some(WatchItem::Bookmark(self.reached, false));
             }
             let due = self.bookmark.map_or(self.end, |due| due.min(self.end));
-            if self.alarm.deadline() != due {
-                self.alarm.as_mut().reset(due);
+            if self.timer.deadline() != due {
+                self.timer.as_mut().reset(due);
             }
             tokio::select! {
                 biased;
@@ -257,18 +257,18 @@ impl Watcher {
                     Some(dispatch) => self.take(dispatch),
                     None => self.ended = true,
                 },
-                () = &mut self.alarm => {}
-                changed = self.heads.changed(), if !self.asked.is_empty() => self.ended |= changed.is_err(),
+                () = &mut self.timer => {}
+                changed = self.heads.changed(), if !self.requested.is_empty() => self.ended |= changed.is_err(),
             }
         }
     }
 
     /// Filters events by fields that are known only after webhook conversion. The events stay buffered until that
     /// completes.
-    async fn judge(&mut self) {
+    async fn filter_converted(&mut self) {
         let (Some(unfiltered), Some(converter)) = (&self.unfiltered, &self.converter) else { return };
-        match unfiltered.judge(converter, &self.kind).await {
-            Ok(judged) => self.ready.extend(judged.iter().map(|(change, event)| item(*change, event))),
+        match unfiltered.filter_converted(converter, &self.kind).await {
+            Ok(result) => self.ready.extend(result.iter().map(|(change, event)| item(*change, event))),
             Err(status) => self.fail(status),
         }
         self.unfiltered.iter_mut().for_each(UnfilteredEvents::clear);
@@ -333,13 +333,13 @@ impl Watcher {
 fn next_bookmark(end: Instant) -> Instant {
     let now = Instant::now();
     match end.checked_sub(LAST_BOOKMARK) {
-        Some(last) if last > now => last.min(now + BOOKMARKS),
-        _ => end + BOOKMARKS,
+        Some(last) if last > now => last.min(now + BOOKMARK_INTERVAL),
+        _ => end + BOOKMARK_INTERVAL,
     }
 }
 
 fn item(change: Change, event: &Event) -> WatchItem {
-    WatchItem::Event(change, event.told(change))
+    WatchItem::Event(change, event.object_for(change))
 }
 
 #[cfg(test)]
@@ -358,15 +358,15 @@ mod tests {
 
     /// A client that resumed after such a revision would never see the events it missed.
     #[tokio::test]
-    async fn who_was_cut_off_is_told_no_revision() {
+    async fn disconnected_watcher_gets_no_bookmark() {
         let (cache, _feed) = synced(5).await;
         let (sender, events) = queue::channel();
         drop(sender);
         let mut watcher = watcher(&cache, events, 3);
         watcher.bookmark = Some(Instant::now());
-        watcher.ask(4);
-        let told = watcher.next().await;
-        assert!(told.is_none(), "{told:?}");
+        watcher.request_progress(4);
+        let reported = watcher.next().await;
+        assert!(reported.is_none(), "{reported:?}");
     }
 
     #[tokio::test]
@@ -376,24 +376,24 @@ mod tests {
         let subscribed = cache.subscribe("configmaps", selection, Begin::Now).await.unwrap().unwrap();
         let mut watcher = watcher(&cache, subscribed.events, subscribed.revision);
         for revision in [7, 7, 8] {
-            watcher.ask(revision);
+            watcher.request_progress(revision);
         }
         for revision in [7, 8] {
             feed.send(Feed::Progress(revision)).await.unwrap();
         }
-        let mut answers = Vec::new();
-        while answers.len() < 3
+        let mut responses = Vec::new();
+        while responses.len() < 3
             && let Some(WatchItem::Progress(revision)) = watcher.next().await
         {
-            answers.push(revision);
+            responses.push(revision);
         }
         // All three arrive before the watch ends.
-        assert_eq!(answers.len(), 3, "{answers:?}");
-        assert!(answers.is_sorted() && answers[0] >= 7 && answers[2] >= 8, "{answers:?}");
+        assert_eq!(responses.len(), 3, "{responses:?}");
+        assert!(responses.is_sorted() && responses[0] >= 7 && responses[2] >= 8, "{responses:?}");
     }
 
     #[tokio::test]
-    async fn a_watch_ends_in_time_though_there_is_more_to_tell() {
+    async fn watch_times_out_despite_pending_events() {
         let (cache, _feed) = synced(5).await;
         let (sender, events) = queue::channel();
         let mut watcher = watcher(&cache, events, 5);

@@ -4,7 +4,7 @@
 //!
 //! 1. mutating plugins run ([`Writing::mutate`]);
 //! 2. the verb checks the namespace, name and version against the request;
-//! 3. the kind prepares and validates the object, and validating plugins run ([`Writing::judge`]);
+//! 3. the kind prepares and validates the object, and validating plugins run ([`Writing::validate`]);
 //! 4. the object is written in its storage version ([`Writing::persist`]);
 //! 5. the verb builds the response.
 //!
@@ -26,7 +26,7 @@ use super::persist::{Committed, Write};
 use super::update;
 use crate::admission::{Attributes, Operation, Reinvocation, Versions};
 use crate::auth::{devices, escalation};
-use crate::contract::{Companion, Context, Stored};
+use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::Error;
 use crate::input::options::WriteOptions;
 
@@ -43,7 +43,7 @@ pub(super) struct Writing<'a> {
     pub(super) admit: Admit,
     /// Whether an object that is too large for the store is written without its `managedFields`, as upstream does for all but
     /// an apply and a delete.
-    pub(super) sheds_managers: bool,
+    pub(super) may_drop_managers: bool,
     /// Whether an attempt has reached the store. After that, a failed write may have committed and must not be
     /// repeated.
     pub(super) sent: AtomicBool,
@@ -88,14 +88,14 @@ impl Writing<'_> {
         Ok(Base { stored: stored.map(Arc::new), fresh: true })
     }
 
-    /// Returns a newer version to retry a rejected write with, since the cache may be stale. Returns `refusal` if there
+    /// Returns a newer version to retry a rejected write with, since the cache may be stale. Returns `rejection` if there
     /// is none.
-    pub(super) async fn newer(&self, key: &str, base: &Base, refusal: Status) -> Result<Base, Status> {
-        if base.fresh || self.sent.load(Ordering::Relaxed) || refusal.is_timeout() {
-            return Err(refusal);
+    pub(super) async fn newer(&self, key: &str, base: &Base, rejection: Status) -> Result<Base, Status> {
+        if base.fresh || self.sent.load(Ordering::Relaxed) || rejection.is_timeout() {
+            return Err(rejection);
         }
         let newest = self.newest(key).await?;
-        if newest.revision() == base.revision() { Err(refusal) } else { Ok(newest) }
+        if newest.revision() == base.revision() { Err(rejection) } else { Ok(newest) }
     }
 
     /// Returns the field manager that tracks this write.
@@ -115,14 +115,14 @@ impl Writing<'_> {
         Ok(())
     }
 
-    /// Prepares and validates the object for storage. Returns the companions to write with it.
-    pub(super) async fn judge(&self, object: &mut Value, old: Option<Old<'_>>) -> Result<Vec<Companion>, Status> {
+    /// Prepares and validates the object for storage. Returns its linked writes.
+    pub(super) async fn validate(&self, object: &mut Value, old: Option<Old<'_>>) -> Result<Vec<LinkedWrite>, Status> {
         let (context, kind) = (self.context, &self.target.kind);
         let before = old.map(|(_, before)| before);
         if let Some(error) = kind.custom.as_ref().and_then(|custom| custom.check_defaulted(object, before)) {
             return Err(kind.invalid(meta::name(object), vec![error]));
         }
-        let companions = self.companions(object, before).await?;
+        let linked_writes = self.linked_writes(object, before).await?;
         match before {
             None => {
                 kind.hooks.warnings_before_create(object).into_iter().for_each(|warning| context.warn(warning));
@@ -149,27 +149,27 @@ impl Writing<'_> {
         }
         self.allow(object, before).await?;
         kind.settle_stored(object);
-        Ok(companions)
+        Ok(linked_writes)
     }
 
-    async fn companions(&self, object: &mut Value, old: Option<&Value>) -> Result<Vec<Companion>, Status> {
+    async fn linked_writes(&self, object: &mut Value, old: Option<&Value>) -> Result<Vec<LinkedWrite>, Status> {
         if !self.subresource.is_empty() {
             return Ok(Vec::new());
         }
-        match (self.engine.companions_for(&self.target.kind)?, old) {
+        match (self.engine.linked_writes_for(&self.target.kind)?, old) {
             (None, _) => Ok(Vec::new()),
-            (Some(companions), None) => companions.create(self.context, object, self.dry_run).await,
-            (Some(companions), Some(old)) => companions.update(self.context, object, old, self.dry_run).await,
+            (Some(linked_writes), None) => linked_writes.create(self.context, object, self.dry_run).await,
+            (Some(linked_writes), Some(old)) => linked_writes.update(self.context, object, old, self.dry_run).await,
         }
     }
 
     /// Returns the kind's validation errors for the object.
     fn errors(&self, object: &Value, old: Option<Old<'_>>) -> ErrorList {
         let (context, kind) = (self.context, &self.target.kind);
-        let judged = mutation::judged(context, self.subresource, self.admit, object);
+        let validated = mutation::for_validation(context, self.subresource, self.admit, object);
         match old {
-            None => mutation::with_kind_context(context, |hooks| kind.validate_create(&judged, hooks)),
-            Some(old) => update::errors(context, kind, self.subresource, &judged, old),
+            None => mutation::with_kind_context(context, |hooks| kind.validate_create(&validated, hooks)),
+            Some(old) => update::errors(context, kind, self.subresource, &validated, old),
         }
     }
 
@@ -190,8 +190,8 @@ impl Writing<'_> {
         }
         let write =
             escalation::Write { user: &self.context.user, resource: &kind.plural, namespace, name, object, old };
-        let judge = self.engine.parts()?.authorizer.judge();
-        judge.settle(self.context.deadline, || escalation::check(&judge, &write)).await
+        let decider = self.engine.parts()?.authorizer.decider();
+        decider.settle(self.context.deadline, || escalation::check(&decider, &write)).await
     }
 
     /// Runs admission for a delete with these options.
@@ -211,7 +211,7 @@ impl Writing<'_> {
         key: &str,
         old: Option<Old<'_>>,
         new: Option<Value>,
-        companions: Vec<Companion>,
+        linked_writes: Vec<LinkedWrite>,
     ) -> Result<Committed, Status> {
         let (engine, kind) = (self.engine, &self.target.kind);
         let stored_kind = engine.codec(kind)?.kind.clone();
@@ -223,10 +223,10 @@ impl Writing<'_> {
         let old = old.map(|(stored, _)| stored).zip(before.as_deref());
         self.sent.store(true, Ordering::Relaxed);
         loop {
-            let write = Write { kind: &stored_kind, key, old, new: new.as_ref(), companions: &companions };
+            let write = Write { kind: &stored_kind, key, old, new: new.as_ref(), linked_writes: &linked_writes };
             match engine.commit(self.context, write).await {
-                Err(refusal) if self.sheds_managers && refusal == Error::TooLarge.status() => {
-                    new.as_mut().and_then(|new| tree::remove(new, &["metadata", "managedFields"])).ok_or(refusal)?;
+                Err(rejection) if self.may_drop_managers && rejection == Error::TooLarge.status() => {
+                    new.as_mut().and_then(|new| tree::remove(new, &["metadata", "managedFields"])).ok_or(rejection)?;
                 }
                 outcome => return outcome,
             }
@@ -239,12 +239,12 @@ impl Writing<'_> {
         key: &str,
         old: Old<'_>,
         new: Option<Value>,
-        companions: Vec<Companion>,
+        linked_writes: Vec<LinkedWrite>,
     ) -> Tried<Arc<Stored>> {
-        Ok(match self.persist(key, Some(old), new, companions).await? {
+        Ok(match self.persist(key, Some(old), new, linked_writes).await? {
             Committed::Done(stored) => Ok(stored),
             Committed::Moved(stored) => Err(Base { stored, fresh: true }),
-            Committed::CompanionTaken(_) => Err(self.newest(key).await?),
+            Committed::LinkedKeyExists(_) => Err(self.newest(key).await?),
         })
     }
 

@@ -163,7 +163,7 @@ pub(crate) fn not_acceptable() -> Status {
 }
 
 /// Returns 406 if list metadata is requested for a single object, or the reverse.
-pub(super) fn misfit(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> Result<(), Status> {
+pub(super) fn check_shape(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> Result<(), Status> {
     let Some(kind) = kind else { return Ok(()) };
     let list = if is_list { "List" } else { "" };
     let found = match (&kind.custom, kind.group.split('.').next().unwrap_or_default()) {
@@ -171,7 +171,7 @@ pub(super) fn misfit(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> Resul
         (None, "") => format!("*core.{}{list}", kind.kind),
         (None, package) => format!("*{package}.{}{list}", kind.kind),
     };
-    let why = match (shape, is_list) {
+    let reason = match (shape, is_list) {
         (Shape::Metadata(_), true) => {
             format!("you requested PartialObjectMetadata, but the requested object is a list ({found})")
         }
@@ -180,7 +180,7 @@ pub(super) fn misfit(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> Resul
         }
         _ => return Ok(()),
     };
-    Err(Status::failure(406, Reason::NotAcceptable, why))
+    Err(Status::failure(406, Reason::NotAcceptable, reason))
 }
 
 #[cfg(test)]
@@ -196,7 +196,7 @@ mod tests {
 
     /// Headers that Kubernetes clients send.
     #[test]
-    fn the_first_form_there_is_wins() {
+    fn first_supported_form_wins() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
         assert_eq!(chosen(kubectl, PODS), (Format::Json, Shape::Table("v1")));
         let typed = "application/vnd.kubernetes.protobuf,application/json";
@@ -216,29 +216,29 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_not_is_refused_in_upstreams_words() {
-        let refused = |accept: &str, of: Objects| objects(accept, of).unwrap_err().message;
+    fn not_acceptable_errors_match_upstream() {
+        let rejected = |accept: &str, of: Objects| objects(accept, of).unwrap_err().message;
         let three = "application/json, application/yaml, application/vnd.kubernetes.protobuf";
         let streams = "application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch";
         let routed = "406: Not Acceptable\n\nAvailable representations";
-        assert_eq!(refused("text/plain", PODS), format!("{routed}: {three}, {streams}"));
+        assert_eq!(rejected("text/plain", PODS), format!("{routed}: {three}, {streams}"));
         assert_eq!(
-            refused("application/*", Objects::Builtin { streams: false, tables: true }),
+            rejected("application/*", Objects::Builtin { streams: false, tables: true }),
             format!("{routed}: {three}")
         );
         let only = "only the following media types are accepted";
-        assert_eq!(refused("text/plain", Objects::Custom), format!("{only}: {three}"));
-        assert_eq!(refused("application/vnd.kubernetes.protobuf", Objects::Custom), format!("{only}: {three}"));
-        assert_eq!(refused("application/json;as=Table;v=v9;g=meta.k8s.io", PODS), format!("{only}: {three}"));
+        assert_eq!(rejected("text/plain", Objects::Custom), format!("{only}: {three}"));
+        assert_eq!(rejected("application/vnd.kubernetes.protobuf", Objects::Custom), format!("{only}: {three}"));
+        assert_eq!(rejected("application/json;as=Table;v=v9;g=meta.k8s.io", PODS), format!("{only}: {three}"));
         // As in the conformance test "should return a 406 for a backend which does not implement metadata".
         let review = Objects::Builtin { streams: false, tables: false };
-        assert_eq!(refused("application/json;as=Table;v=v1;g=meta.k8s.io", review), format!("{only}: {three}"));
+        assert_eq!(rejected("application/json;as=Table;v=v1;g=meta.k8s.io", review), format!("{only}: {three}"));
         let yaml = objects("application/yaml", PODS).unwrap();
         assert_eq!(super::streams(&yaml).unwrap_err().message, format!("{only}: {streams}"));
     }
 
     #[test]
-    fn refusals_and_documents_are_not_turned_into_anything() {
+    fn errors_and_documents_are_not_converted() {
         let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
         assert_eq!(plain(table), None);
         assert_eq!(plain(&format!("{table},application/yaml")).unwrap().format, Format::Yaml);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn aggregated_discovery_is_asked_for_by_name() {
+    fn aggregated_discovery_must_be_requested() {
         let list = "g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
         assert_eq!(aggregated(&format!("application/json;{list},application/json")), Some(Format::Json));
         assert_eq!(aggregated(&format!("application/vnd.kubernetes.protobuf;{list}")), Some(Format::Protobuf));

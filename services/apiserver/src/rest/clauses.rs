@@ -3,7 +3,7 @@
 use super::accept::Format;
 
 /// The maximum number of clauses parsed, more than any real client sends.
-const MOST: usize = 32;
+const MAX_CLAUSES: usize = 32;
 
 /// The representation that a response is converted to: `as=Table;v=v1;g=meta.k8s.io`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -23,7 +23,7 @@ pub(super) struct Clause<'a> {
 
 /// Parses a header's clauses, most preferred first.
 pub(super) fn read(header: &str) -> Vec<Clause<'_>> {
-    let mut clauses: Vec<Clause<'_>> = header.split(',').filter_map(Clause::read).take(MOST).collect();
+    let mut clauses: Vec<Clause<'_>> = header.split(',').filter_map(Clause::read).take(MAX_CLAUSES).collect();
     // The comparison is not an ordering (`*/*;q=0.9` and `a/b;q=0.1` each beat the other), so the sort algorithm
     // matters.
     for end in 1..clauses.len() {

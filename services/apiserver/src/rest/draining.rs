@@ -5,11 +5,11 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::contract::Request;
-use crate::pipeline::limit::is_long;
+use crate::pipeline::limit::is_long_running;
 
 /// Health and metrics endpoints are served until the end, and so are requests with an API server's user agent.
-const PAGES: [&str; 4] = ["/readyz", "/livez", "/healthz", "/metrics"];
-const OURS: &str = "kube-apiserver/";
+const EXEMPT_PATHS: [&str; 4] = ["/readyz", "/livez", "/healthz", "/metrics"];
+const API_SERVER_AGENT: &str = "kube-apiserver/";
 
 /// Tracks the requests in flight. Clones share the state.
 #[derive(Clone, Default)]
@@ -37,12 +37,12 @@ impl Draining {
     /// Admits a request, or returns `None` if draining has begun.
     pub(super) fn enter(&self, request: &Request) -> Option<ActiveRequest> {
         let path = &request.info.path;
-        if PAGES.iter().any(|page| path.starts_with(page)) || request.user_agent.starts_with(OURS) {
+        if EXEMPT_PATHS.iter().any(|page| path.starts_with(page)) || request.user_agent.starts_with(API_SERVER_AGENT) {
             return Some(ActiveRequest { _counted: None });
         }
         // Count before checking, or the last request could be missed.
         let counted = self.served.token();
-        let is_counted = !is_long(&request.info);
+        let is_counted = !is_long_running(&request.info);
         (!self.has_begun.is_cancelled()).then(|| ActiveRequest { _counted: Some(counted).filter(|_| is_counted) })
     }
 }
@@ -55,18 +55,18 @@ mod tests {
     use crate::contract::RequestInfo;
 
     #[tokio::test]
-    async fn those_who_were_first_are_waited_for() {
-        let asks =
+    async fn waits_for_requests_in_flight() {
+        let requests =
             |path: &str, watch| Request { info: RequestInfo::parse("GET", path, watch, None), ..Request::default() };
-        let (pods, health) = (asks("/api/v1/pods", false), asks("/livez", false));
+        let (pods, health) = (requests("/api/v1/pods", false), requests("/livez", false));
         let leaving = Draining::default();
         let first = leaving.enter(&pods).unwrap();
-        let _watch = leaving.enter(&asks("/api/v1/pods", true)).unwrap();
-        let mut begun = pin!(leaving.begin());
-        assert!(futures::poll!(&mut begun).is_pending());
+        let _watch = leaving.enter(&requests("/api/v1/pods", true)).unwrap();
+        let mut started = pin!(leaving.begin());
+        assert!(futures::poll!(&mut started).is_pending());
         assert!(leaving.enter(&pods).is_none() && leaving.enter(&health).is_some());
-        assert!(futures::poll!(&mut begun).is_pending());
+        assert!(futures::poll!(&mut started).is_pending());
         drop(first);
-        begun.await;
+        started.await;
     }
 }

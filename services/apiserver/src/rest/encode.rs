@@ -12,7 +12,7 @@ use super::accept::{Form, Format, Shape};
 use super::protobuf;
 use crate::contract::Stored;
 use crate::input::extent;
-use crate::pipeline::{ListAnswer, ObjectAnswer, ObjectBody, answer};
+use crate::pipeline::{ListResponse, ObjectBody, ObjectResponse, response_object};
 use crate::tables::{self, IncludeObject};
 
 /// Values nested this deeply are not indented: a wide one would produce gigabytes of spaces.
@@ -24,7 +24,7 @@ pub(super) struct Style {
     /// The form of a successful response.
     pub(super) form: Form,
     /// The form of an error.
-    pub(super) refusal: Form,
+    pub(super) rejection: Form,
     /// What a Table's rows include of each object.
     pub(super) include: IncludeObject,
     /// The time that ages are counted from.
@@ -32,9 +32,9 @@ pub(super) struct Style {
 }
 
 /// Encodes one object.
-pub(super) fn object(answer: &ObjectAnswer, style: &Style) -> Vec<u8> {
+pub(super) fn object(response: &ObjectResponse, style: &Style) -> Vec<u8> {
     let form = &style.form;
-    match (&form.shape, &answer.kind, &answer.object) {
+    match (&form.shape, &response.kind, &response.object) {
         (Shape::Table(version), Some(kind), object) => value(&table(kind, object, version, style), form),
         (Shape::Metadata(version) | Shape::MetadataList(version), _, object) => metadata(object, version, form),
         (_, _, ObjectBody::Value(object)) => value(object, form),
@@ -81,22 +81,22 @@ pub(super) fn partial(object: &ObjectBody, version: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Encodes a list in any form except the default, which is streamed as [`Pieces`](super::list_chunks::Pieces).
-pub(super) fn list(answer: &ListAnswer, style: &Style) -> Vec<u8> {
+/// Encodes a list in any form except the default, which is streamed as [`ListChunks`](super::list_chunks::ListChunks).
+pub(super) fn list(response: &ListResponse, style: &Style) -> Vec<u8> {
     let form = &style.form;
     match (&form.shape, form.format) {
-        (Shape::Object, Format::Protobuf) => protobuf::list(answer),
-        (Shape::Object, _) => value(&answer.value(), form),
+        (Shape::Object, Format::Protobuf) => protobuf::list(response),
+        (Shape::Object, _) => value(&response.value(), form),
         (Shape::Table(version), _) => {
-            let objects = answer.items.iter().map(|item| body_of(&answer.kind, item).value());
-            let mut table = tables::render(&answer.kind, objects, style.include, version, style.now);
-            table["metadata"] = Value::Object(answer.metadata());
+            let objects = response.items.iter().map(|item| body_of(&response.kind, item).value());
+            let mut table = tables::render(&response.kind, objects, style.include, version, style.now);
+            table["metadata"] = Value::Object(response.metadata());
             value(&table, form)
         }
         (Shape::Metadata(version) | Shape::MetadataList(version), Format::Protobuf) => {
-            protobuf::metadata_list(answer, version)
+            protobuf::metadata_list(response, version)
         }
-        (Shape::Metadata(version) | Shape::MetadataList(version), _) => printed(metadata_list(answer, version), form),
+        (Shape::Metadata(version) | Shape::MetadataList(version), _) => printed(metadata_list(response, version), form),
     }
 }
 
@@ -146,18 +146,18 @@ fn pretty(value: &Value) -> String {
 
 /// The object of a watch event.
 pub(super) fn event_object(kind: &Arc<Kind>, body: ObjectBody, style: &Style, first: bool) -> Vec<u8> {
-    let answer = ObjectAnswer { code: 200, kind: Some(kind.clone()), object: body };
+    let response = ObjectResponse { code: 200, kind: Some(kind.clone()), object: body };
     match style.form.shape {
         Shape::Table(version) => {
-            let mut table = table(kind, &answer.object, version, style);
+            let mut table = table(kind, &response.object, version, style);
             if !first {
                 table["columnDefinitions"] = Value::Null;
             }
             event_value(&table, style)
         }
         // A single object cannot be converted to a list, so it is sent unchanged.
-        Shape::MetadataList(_) => event_value(&answer.object.value(), style),
-        _ => inside(object(&answer, &Style { form: event_form(style), ..style.clone() }), style),
+        Shape::MetadataList(_) => event_value(&response.object.value(), style),
+        _ => inside(object(&response, &Style { form: event_form(style), ..style.clone() }), style),
     }
 }
 
@@ -181,23 +181,23 @@ fn inside(mut object: Vec<u8>, style: &Style) -> Vec<u8> {
 
 /// Returns a stored object in the requested version.
 pub(super) fn body_of(kind: &Kind, stored: &Arc<Stored>) -> ObjectBody {
-    answer(kind, stored.clone())
+    response_object(kind, stored.clone())
 }
 
 /// The metadata of a list's objects.
-fn metadata_list(answer: &ListAnswer, version: &str) -> Vec<u8> {
-    let size: usize = answer.items.iter().map(|item| item.metadata().len() + 80).sum();
+fn metadata_list(response: &ListResponse, version: &str) -> Vec<u8> {
+    let size: usize = response.items.iter().map(|item| item.metadata().len() + 80).sum();
     let mut out = Vec::with_capacity(size + 256);
     out.extend_from_slice(br#"{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/"#);
     out.extend_from_slice(version.as_bytes());
     out.extend_from_slice(br#"","metadata":"#);
-    out.extend_from_slice(Value::Object(answer.metadata()).to_string().as_bytes());
+    out.extend_from_slice(Value::Object(response.metadata()).to_string().as_bytes());
     out.extend_from_slice(br#","items":["#);
-    for (index, item) in answer.items.iter().enumerate() {
+    for (index, item) in response.items.iter().enumerate() {
         if index > 0 {
             out.push(b',');
         }
-        partial(&body_of(&answer.kind, item), version, &mut out);
+        partial(&body_of(&response.kind, item), version, &mut out);
     }
     out.extend_from_slice(b"]}");
     out
@@ -212,7 +212,7 @@ mod tests {
 
     /// Matches upstream: all metadata, except the DaemonSet annotation that upstream treats as a separate field.
     #[test]
-    fn metadata_alone_is_made_of_the_cached_text() {
+    fn metadata_is_built_from_cached_json() {
         let counter = "deprecated.daemonset.template.generation";
         let object = json!({
             "metadata": {"name": "x", "annotations": {counter: "1", "a": "}"}, "managedFields": [{"manager": "m"}]},

@@ -15,9 +15,9 @@ use crate::cache::Change;
 use crate::contract::Stored;
 
 /// How many events are cached, so that slightly lagging watchers also get hits.
-const KEPT: usize = 8;
+const CAPACITY: usize = 8;
 /// Larger events are not cached.
-const LARGEST: usize = 128 << 10;
+const MAX_EVENT_BYTES: usize = 128 << 10;
 
 thread_local! {
     static LATEST: RefCell<VecDeque<Encoded>> = const { RefCell::new(VecDeque::new()) };
@@ -55,11 +55,11 @@ pub(super) fn event(
         return bytes;
     }
     let bytes = encode();
-    if bytes.len() <= LARGEST {
+    if bytes.len() <= MAX_EVENT_BYTES {
         let (stored, kind, form) = (stored.clone(), kind.clone(), form.clone());
         let encoded = Encoded { change, stored, kind, form, bytes: bytes.clone() };
         LATEST.with_borrow_mut(|latest| {
-            latest.truncate(KEPT - 1);
+            latest.truncate(CAPACITY - 1);
             latest.push_front(encoded);
         });
     }
@@ -75,7 +75,7 @@ mod tests {
     use crate::rest::accept::Format;
 
     #[test]
-    fn only_who_asks_for_the_same_gets_the_same() {
+    fn reuses_bytes_only_for_the_same_event_and_form() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
         let object = Arc::new(stored("/registry/configmaps/a/x", 5));
         let same = Arc::new(stored("/registry/configmaps/a/x", 5));
@@ -83,32 +83,32 @@ mod tests {
         let of = |format, shape| Form { format, shape, pretty: false };
         let (protobuf, metadata) = (of(Format::Protobuf, Shape::Object), of(Format::Json, Shape::Metadata("v1")));
         let table = of(Format::Json, Shape::Table("v1"));
-        let asked = [
+        let requested = [
             (Change::Added, &object, &json, "first"),
             (Change::Modified, &object, &json, "another change"),
             (Change::Added, &same, &json, "another object"),
             (Change::Added, &object, &protobuf, "another format"),
             (Change::Added, &object, &metadata, "another shape"),
         ];
-        let ask = |(change, object, form, text): (Change, &Arc<Stored>, &Form, &'static str)| {
+        let request = |(change, object, form, text): (Change, &Arc<Stored>, &Form, &'static str)| {
             event(change, object, &kind, form, || Bytes::from_static(text.as_bytes()))
         };
-        for one in asked {
-            assert_eq!(ask(one), one.3);
+        for one in requested {
+            assert_eq!(request(one), one.3);
         }
-        for (change, object, form, text) in asked {
-            assert_eq!(ask((change, object, form, "again")), text);
+        for (change, object, form, text) in requested {
+            assert_eq!(request((change, object, form, "again")), text);
         }
         for text in ["with columns", "without"] {
-            assert_eq!(ask((Change::Added, &object, &table, text)), text);
+            assert_eq!(request((Change::Added, &object, &table, text)), text);
         }
     }
 
     #[test]
-    fn what_is_kept_is_little() {
+    fn cache_is_bounded() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
         let large = Arc::new(stored("/registry/configmaps/a/large", 1));
-        event(Change::Added, &large, &kind, &Form::default(), || vec![b'x'; LARGEST + 1].into());
+        event(Change::Added, &large, &kind, &Form::default(), || vec![b'x'; MAX_EVENT_BYTES + 1].into());
         assert_eq!(Arc::strong_count(&large), 1);
         let first = Arc::new(stored("/registry/configmaps/a/x", 1));
         event(Change::Added, &first, &kind, &Form::default(), Bytes::new);

@@ -16,7 +16,7 @@ use tokio::task::yield_now;
 /// The number of bytes compressed per step.
 const STEP: usize = 64 << 10;
 /// Shorter output is buffered until there is more.
-const SHORTEST: usize = 16 << 10;
+const MIN_CHUNK: usize = 16 << 10;
 
 /// Compresses these chunks into one gzip stream.
 pub(super) fn compressed(
@@ -28,7 +28,7 @@ pub(super) fn compressed(
             for step in piece.chunks(STEP) {
                 // Writing to a Vec cannot fail.
                 let _ = encoder.write_all(step);
-                if encoder.get_ref().len() >= SHORTEST {
+                if encoder.get_ref().len() >= MIN_CHUNK {
                     yield Ok::<Bytes, Infallible>(std::mem::take(encoder.get_mut()).into());
                 }
                 yield_now().await;
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_comes_whole_and_is_never_there_whole() {
+    async fn compresses_incrementally() {
         // These bytes are incompressible.
         let mut text = vec![0; 1 << 20];
         rand::rng().fill_bytes(&mut text);

@@ -10,14 +10,14 @@ use serde_json::Value;
 use trireme_kinds::Kind;
 
 use crate::contract::Stored;
-use crate::pipeline::{ListAnswer, answer};
+use crate::pipeline::{ListResponse, response_object};
 
 /// The chunk size. With smaller chunks, each object would become its own HTTP/2 frame.
-const PIECE: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 const END: &[u8] = b"]}\n";
 
 /// A list being streamed.
-pub(super) struct Pieces {
+pub(super) struct ListChunks {
     begin: String,
     /// The prefix of each object: a comma (except for the first) and the object's opening.
     before: String,
@@ -40,9 +40,9 @@ enum Item {
 
 // === impl Pieces ===
 
-impl Pieces {
+impl ListChunks {
     /// Splits a list into chunks.
-    pub(super) fn of(list: ListAnswer) -> Self {
+    pub(super) fn of(list: ListResponse) -> Self {
         let metadata = Value::Object(list.whole_metadata());
         let (kind, api_version) = (&list.kind, list.kind.api_version());
         // Kinds and versions contain only letters, digits, dots and slashes, so they need no escaping.
@@ -83,11 +83,11 @@ impl Pieces {
     }
 }
 
-impl Iterator for Pieces {
+impl Iterator for ListChunks {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let length = self.left.min(PIECE);
+        let length = self.left.min(CHUNK_SIZE);
         let mut piece = Vec::with_capacity(length);
         while piece.len() < length {
             let rest = &self.next_part()[self.written..];
@@ -118,7 +118,7 @@ impl Item {
 }
 
 fn converted(kind: &Kind, stored: Arc<Stored>) -> String {
-    let mut object = answer(kind, stored).value();
+    let mut object = response_object(kind, stored).value();
     if let Some(map) = object.as_object_mut() {
         map.remove("kind");
         map.remove("apiVersion");
@@ -135,17 +135,17 @@ mod tests {
     use crate::storage::codec::Codec;
 
     /// Returns the list that is sent for objects stored in one version and requested in another.
-    fn sent(stored: &Arc<Kind>, asked: &Arc<Kind>, objects: &[Value]) -> (Vec<usize>, Value) {
+    fn sent(stored: &Arc<Kind>, requested: &Arc<Kind>, objects: &[Value]) -> (Vec<usize>, Value) {
         let codec = Codec::new(stored.clone());
-        let list = ListAnswer {
-            kind: asked.clone(),
+        let list = ListResponse {
+            kind: requested.clone(),
             items: objects.iter().map(|object| Arc::new(codec.make("/k", object, 5, None))).collect(),
             revision: 7,
             continue_token: String::new(),
             remaining: None,
             shards: None,
         };
-        let pieces = Pieces::of(list);
+        let pieces = ListChunks::of(list);
         let length = pieces.length();
         let pieces: Vec<Bytes> = pieces.collect();
         let whole: Vec<u8> = pieces.iter().flatten().copied().collect();
@@ -154,15 +154,16 @@ mod tests {
     }
 
     #[test]
-    fn no_piece_is_long_and_nothing_is_missing() {
+    fn chunks_are_bounded_and_complete() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
-        let lists: [&[usize]; 5] = [&[], &[10], &[10; 3000], &[PIECE; 3], &[10, 5 * PIECE, 0, PIECE / 2, PIECE / 2]];
+        let lists: [&[usize]; 5] =
+            [&[], &[10], &[10; 3000], &[CHUNK_SIZE; 3], &[10, 5 * CHUNK_SIZE, 0, CHUNK_SIZE / 2, CHUNK_SIZE / 2]];
         for lengths in lists {
             let map = |length: &usize| json!({"metadata": {"name": "x"}, "data": {"k": "v".repeat(*length)}});
             let mut objects: Vec<Value> = lengths.iter().map(map).collect();
             let (pieces, list) = sent(&kind, &kind, &objects);
             let (last, others) = pieces.split_last().unwrap();
-            assert!(*last <= PIECE && others.iter().all(|length| *length == PIECE), "{pieces:?}");
+            assert!(*last <= CHUNK_SIZE && others.iter().all(|length| *length == CHUNK_SIZE), "{pieces:?}");
             objects.iter_mut().for_each(|object| object["metadata"]["resourceVersion"] = json!("5"));
             // Items in lists of built-in kinds have no kind or apiVersion.
             let metadata = json!({"resourceVersion": "7"});
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn custom_resources_say_what_they_are_in_every_version() {
+    fn custom_resources_have_type_meta_in_every_version() {
         let names = json!({"plural": "foos", "singular": "foo", "kind": "Foo", "listKind": "FooList"});
         let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
         let version =
@@ -189,8 +190,8 @@ mod tests {
             let (_, list) = sent(&defined.stored, kind, &[object("a"), object("b")]);
             assert_eq!((&list["kind"], &list["apiVersion"]), (&json!("FooList"), &json!(kind.api_version())));
             for (item, name) in list["items"].as_array().unwrap().iter().zip(["a", "b"]) {
-                let told = (&item["kind"], &item["apiVersion"], &item["metadata"]["name"], &item["size"]);
-                assert_eq!(told, (&json!("Foo"), &json!(kind.api_version()), &json!(name), &json!(1)));
+                let reported = (&item["kind"], &item["apiVersion"], &item["metadata"]["name"], &item["size"]);
+                assert_eq!(reported, (&json!("Foo"), &json!(kind.api_version()), &json!(name), &json!(1)));
             }
         }
     }

@@ -11,9 +11,9 @@ use crate::contract::Request;
 
 /// The allowed CORS methods, allowed headers and exposed headers: upstream's defaults.
 const METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE, PATCH";
-const SENT: &str =
+const ALLOWED_HEADERS: &str =
     "Content-Type, Content-Length, Accept-Encoding, X-CSRF-Token, Authorization, X-Requested-With, If-Modified-Since";
-const SEEN: &str = "Date";
+const EXPOSED_HEADERS: &str = "Date";
 
 /// The flag settings that apply to all responses.
 pub(crate) struct Middleware {
@@ -23,26 +23,26 @@ pub(crate) struct Middleware {
     /// The fraction of requests that close their connection.
     chance: f64,
     /// Rejects requests that arrive during shutdown, if that is enabled.
-    leaving: Option<Draining>,
+    draining: Option<Draining>,
 }
 
 // === impl Around ===
 
 impl Middleware {
-    /// Creates the middleware from the flags. `leaving` signals when new requests are no longer admitted.
-    pub(crate) fn new(args: &ListenerArgs, leaving: Draining) -> Self {
+    /// Creates the middleware from the flags. `draining` signals when new requests are no longer admitted.
+    pub(crate) fn new(args: &ListenerArgs, draining: Draining) -> Self {
         let directives = args.strict_transport_security_directives.join("; ");
         Self {
             origins: args.cors_allowed_origins.clone(),
             transport: HeaderValue::from_str(&directives).ok().filter(|value| !value.is_empty()),
             chance: args.goaway_chance,
-            leaving: args.shutdown_send_retry_after.then_some(leaving),
+            draining: args.shutdown_send_retry_after.then_some(draining),
         }
     }
 
     /// Whether clients are ever forced to reconnect.
     pub(super) fn retires(&self) -> bool {
-        self.chance > 0.0 || self.leaving.is_some()
+        self.chance > 0.0 || self.draining.is_some()
     }
 
     /// Admits a request, or rejects it because the server is shutting down.
@@ -50,8 +50,8 @@ impl Middleware {
         if self.chance > 0.0 && rand::random::<f64>() < self.chance {
             trireme_https::retire(http);
         }
-        let Some(leaving) = &self.leaving else { return Ok(None) };
-        leaving.enter(request).map(Some).ok_or_else(|| {
+        let Some(draining) = &self.draining else { return Ok(None) };
+        draining.enter(request).map(Some).ok_or_else(|| {
             trireme_https::retire(http);
             let mut response = HttpResponse::TooManyRequests();
             response
@@ -60,8 +60,8 @@ impl Middleware {
             if http.version() < Version::HTTP_2 {
                 response.force_close();
             }
-            let why = "The apiserver is shutting down, please try again later.\n";
-            response.content_type("text/plain; charset=utf-8").body(why)
+            let reason = "The apiserver is shutting down, please try again later.\n";
+            response.content_type("text/plain; charset=utf-8").body(reason)
         })
     }
 
@@ -80,8 +80,8 @@ impl Middleware {
             headers.extend([
                 (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone()),
                 (header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS)),
-                (header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(SENT)),
-                (header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(SEEN)),
+                (header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS)),
+                (header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED_HEADERS)),
                 (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true")),
             ]);
         }
@@ -107,46 +107,48 @@ mod tests {
     use super::*;
     use crate::config::Config;
 
-    fn around(flags: &[&str]) -> Middleware {
+    fn middleware(flags: &[&str]) -> Middleware {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
         Middleware::new(&config.listeners, Draining::default())
     }
 
     /// Based on upstream's `TestCORSAllowedOrigins` and `TestWithHSTS`.
     #[test]
-    fn pages_of_some_origins_may_ask() {
-        let asks = |origin: &str| TestRequest::default().insert_header((header::ORIGIN, origin)).to_http_request();
-        let open = around(&[r"--cors-allowed-origins=//example\.com(:|$)"]);
+    fn cors_allows_configured_origins() {
+        let requests = |origin: &str| TestRequest::default().insert_header((header::ORIGIN, origin)).to_http_request();
+        let open = middleware(&[r"--cors-allowed-origins=//example\.com(:|$)"]);
         for (origin, may) in [
             ("http://example.com", true),
             ("https://example.com:8443", true),
             ("http://not-example.com", false),
             ("http://example.com.evil.org", false),
         ] {
-            let headers = open.headers(&asks(origin));
+            let headers = open.headers(&requests(origin));
             assert_eq!(headers.len(), if may { 5 } else { 0 }, "{origin}");
             assert!(!may || headers[0].1 == origin);
-            assert!(around(&[]).headers(&asks(origin)).is_empty());
+            assert!(middleware(&[]).headers(&requests(origin)).is_empty());
         }
-        let strict = around(&["--strict-transport-security-directives=max-age=31536000,includeSubDomains,preload"]);
+        let strict = middleware(&["--strict-transport-security-directives=max-age=31536000,includeSubDomains,preload"]);
         let expected = HeaderValue::from_static("max-age=31536000; includeSubDomains; preload");
-        assert_eq!(strict.headers(&asks("x")), [(header::STRICT_TRANSPORT_SECURITY, expected)]);
+        assert_eq!(strict.headers(&requests("x")), [(header::STRICT_TRANSPORT_SECURITY, expected)]);
     }
 
     #[test]
-    fn connections_are_only_followed_where_they_may_be_ended() {
-        assert!(!around(&["--goaway-chance=0", "--shutdown-delay-duration=1s"]).retires());
-        assert!(around(&["--goaway-chance=0.01"]).retires() && around(&["--shutdown-send-retry-after"]).retires());
+    fn tracks_connections_only_if_goaway_is_enabled() {
+        assert!(!middleware(&["--goaway-chance=0", "--shutdown-delay-duration=1s"]).retires());
+        assert!(
+            middleware(&["--goaway-chance=0.01"]).retires() && middleware(&["--shutdown-send-retry-after"]).retires()
+        );
     }
 
     #[test]
-    fn only_pages_that_may_ask_are_told_what_they_may() {
-        let open = around(&["--cors-allowed-origins=^https://a$"]);
-        let asks = |method, origin: &str| {
-            let asked = TestRequest::default().method(method).insert_header((header::ORIGIN, origin));
-            open.is_preflight(&asked.to_http_request())
+    fn cors_headers_go_only_to_allowed_origins() {
+        let open = middleware(&["--cors-allowed-origins=^https://a$"]);
+        let requests = |method, origin: &str| {
+            let requested = TestRequest::default().method(method).insert_header((header::ORIGIN, origin));
+            open.is_preflight(&requested.to_http_request())
         };
-        assert!(asks(Method::OPTIONS, "https://a"));
-        assert!(!asks(Method::OPTIONS, "https://b") && !asks(Method::GET, "https://a"));
+        assert!(requests(Method::OPTIONS, "https://a"));
+        assert!(!requests(Method::OPTIONS, "https://b") && !requests(Method::GET, "https://a"));
     }
 }

@@ -11,7 +11,7 @@ use trireme_machinery::schema::TypeId;
 
 use super::encode::{self, body_of};
 use crate::contract::Stored;
-use crate::pipeline::{ListAnswer, ObjectBody};
+use crate::pipeline::{ListResponse, ObjectBody};
 
 /// Encodes an object as the type it declares.
 pub(super) fn value(value: &Value) -> Vec<u8> {
@@ -39,9 +39,9 @@ fn object<'de>(api_version: &str, kind: &str, from: impl Deserializer<'de>) -> V
 }
 
 /// A list of objects.
-pub(super) fn list(answer: &ListAnswer) -> Vec<u8> {
-    let (kind, schema) = (&answer.kind, Registry::builtin().schema());
-    listed(&kind.api_version(), &kind.list_kind, answer.whole_metadata(), &answer.items, |writer, ty, item| {
+pub(super) fn list(response: &ListResponse) -> Vec<u8> {
+    let (kind, schema) = (&response.kind, Registry::builtin().schema());
+    listed(&kind.api_version(), &kind.list_kind, response.whole_metadata(), &response.items, |writer, ty, item| {
         match body_of(kind, item) {
             ObjectBody::Stored(stored) => {
                 writer.message(schema, ty, &mut deep::deserializer(&stored.body));
@@ -52,11 +52,11 @@ pub(super) fn list(answer: &ListAnswer) -> Vec<u8> {
 }
 
 /// The metadata of the objects of a list, in this version of meta.k8s.io.
-pub(super) fn metadata_list(answer: &ListAnswer, version: &str) -> Vec<u8> {
+pub(super) fn metadata_list(response: &ListResponse, version: &str) -> Vec<u8> {
     let (api_version, schema) = (format!("meta.k8s.io/{version}"), Registry::builtin().schema());
-    listed(&api_version, "PartialObjectMetadataList", answer.metadata(), &answer.items, |writer, ty, item| {
+    listed(&api_version, "PartialObjectMetadataList", response.metadata(), &response.items, |writer, ty, item| {
         let mut json = Vec::new();
-        encode::partial(&body_of(&answer.kind, item), version, &mut json);
+        encode::partial(&body_of(&response.kind, item), version, &mut json);
         writer.message(schema, ty, &mut deep::deserializer(&json));
     })
 }
@@ -120,21 +120,21 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_made_of_the_cached_texts() {
+    fn lists_are_built_from_cached_json() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
         let codec = Codec::new(kind.clone());
         let item = |name: &str| {
             Arc::new(codec.make("/k", &json!({"metadata": {"name": name}, "data": {"its": name}}), 7, None))
         };
         let items = vec![item("a"), item("b")];
-        let answer =
-            ListAnswer { kind, items, revision: 9, continue_token: "more".into(), remaining: Some(3), shards: None };
-        let (kind, whole) = read(&list(&answer));
+        let response =
+            ListResponse { kind, items, revision: 9, continue_token: "more".into(), remaining: Some(3), shards: None };
+        let (kind, whole) = read(&list(&response));
         assert_eq!(kind, "ConfigMapList");
         assert_eq!(whole["items"][1]["data"], json!({"its": "b"}));
         let mut lists = vec![whole];
         for version in ["v1", "v1beta1"] {
-            let (kind, partial) = read(&metadata_list(&answer, version));
+            let (kind, partial) = read(&metadata_list(&response, version));
             assert_eq!(kind, "PartialObjectMetadataList");
             assert!(partial["items"][0].get("data").is_none());
             lists.push(partial);

@@ -14,11 +14,11 @@ use trireme_machinery::status::Status;
 use super::accept::{self, Form};
 use super::encode::{self, Style};
 use super::gzip::compressed;
-use super::list_chunks::Pieces;
+use super::list_chunks::ListChunks;
 use super::{stream, websocket};
-use crate::contract::{Body, Context, RawAnswer, Request};
+use crate::contract::{Body, Context, RawResponse, Request};
 use crate::pipeline::limit::TOO_MANY;
-use crate::pipeline::{Answer, Served};
+use crate::pipeline::{ApiResponse, Served};
 
 /// Smaller responses are not worth compressing.
 const COMPRESSED_FROM: usize = 128 << 10;
@@ -33,32 +33,32 @@ const INTENT: &str = "trireme-intent";
 pub(super) fn respond(served: Served, request: &Request, style: Style, gzip: bool) -> HttpResponse {
     let Served { context, outcome } = served;
     match outcome {
-        Ok(Answer::Object(answer)) => {
-            if let Err(refusal) = accept::misfit(&style.form.shape, answer.kind.as_deref(), false) {
-                return refused(&context, request, &refusal, &style);
+        Ok(ApiResponse::Object(reply)) => {
+            if let Err(rejection) = accept::check_shape(&style.form.shape, reply.kind.as_deref(), false) {
+                return rejected(&context, request, &rejection, &style);
             }
-            let body = encode::object(&answer, &style);
-            let mut response = start(&context, answer.code);
-            if let Some(intent) = answer.object.intent() {
+            let body = encode::object(&reply, &style);
+            let mut response = start(&context, reply.code);
+            if let Some(intent) = reply.object.intent() {
                 response.insert_header((INTENT, intent.to_string()));
             }
             bytes(response, style.form.format.media_type(), body, gzip)
         }
-        Ok(Answer::List(answer)) => {
-            if let Err(refusal) = accept::misfit(&style.form.shape, Some(&answer.kind), true) {
-                return refused(&context, request, &refusal, &style);
+        Ok(ApiResponse::List(reply)) => {
+            if let Err(rejection) = accept::check_shape(&style.form.shape, Some(&reply.kind), true) {
+                return rejected(&context, request, &rejection, &style);
             }
             let (response, media_type) = (start(&context, 200), style.form.format.media_type());
             if style.form == Form::default() {
-                let pieces = Pieces::of(*answer);
+                let pieces = ListChunks::of(*reply);
                 return send(response, media_type, pieces.length(), pieces, gzip);
             }
-            bytes(response, media_type, encode::list(&answer, &style), gzip)
+            bytes(response, media_type, encode::list(&reply, &style), gzip)
         }
-        Ok(Answer::Status(answer)) => status(&context, &answer, &style.form),
-        Ok(Answer::Watch(watcher)) => stream::respond(start(&context, 200), *watcher, style, context),
-        Ok(Answer::Raw(answer)) => raw(&context, answer, gzip),
-        Err(refusal) => refused(&context, request, &refusal, &style),
+        Ok(ApiResponse::Status(reply)) => status(&context, &reply, &style.form),
+        Ok(ApiResponse::Watch(watcher)) => stream::respond(start(&context, 200), *watcher, style, context),
+        Ok(ApiResponse::Raw(reply)) => raw(&context, reply, gzip),
+        Err(rejection) => rejected(&context, request, &rejection, &style),
     }
 }
 
@@ -67,13 +67,13 @@ pub(super) fn over_websocket(
     served: Served,
     request: &Request,
     style: Style,
-    socket: websocket::Terms,
+    socket: websocket::Negotiated,
     payload: Payload,
 ) -> HttpResponse {
     let Served { context, outcome } = served;
     match outcome {
-        Ok(Answer::Watch(watcher)) => socket.send(payload, stream::messages(*watcher, style, context)),
-        Ok(Answer::Raw(RawAnswer { code: 200, body: Body::Stream(log), .. })) => {
+        Ok(ApiResponse::Watch(watcher)) => socket.send(payload, stream::messages(*watcher, style, context)),
+        Ok(ApiResponse::Raw(RawResponse { code: 200, body: Body::Stream(log), .. })) => {
             let pieces = tokio_stream::StreamExt::map_while(log, Result::ok);
             // Kubernetes first sends an empty message to signal that the stream is established.
             socket.send(payload, futures::stream::iter([Bytes::new()]).chain(pieces))
@@ -83,18 +83,18 @@ pub(super) fn over_websocket(
 }
 
 /// Writes an error response.
-pub(super) fn refused(context: &Context, request: &Request, refusal: &Status, style: &Style) -> HttpResponse {
+pub(super) fn rejected(context: &Context, request: &Request, rejection: &Status, style: &Style) -> HttpResponse {
     let outside = !request.info.path.starts_with("/api");
-    if refusal.code == 404 && outside && !request.info.is_resource {
+    if rejection.code == 404 && outside && !request.info.is_resource {
         return start(context, 404).content_type("text/plain; charset=utf-8").body("404 page not found\n");
     }
-    if refusal.code == 429 && refusal.message == TOO_MANY {
+    if rejection.code == 429 && rejection.message == TOO_MANY {
         let mut response = start(context, 429);
-        retry_after(&mut response, refusal);
+        retry_after(&mut response, rejection);
         response.insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
         return response.content_type("text/plain; charset=utf-8").body(format!("{TOO_MANY}\n"));
     }
-    status(context, refusal, &style.refusal)
+    status(context, rejection, &style.rejection)
 }
 
 fn retry_after(response: &mut HttpResponseBuilder, status: &Status) {
@@ -112,17 +112,17 @@ fn status(context: &Context, status: &Status, form: &Form) -> HttpResponse {
     response.content_type(form.format.media_type()).body(encode::value(&value, form))
 }
 
-fn raw(context: &Context, answer: RawAnswer, gzip: bool) -> HttpResponse {
+fn raw(context: &Context, reply: RawResponse, gzip: bool) -> HttpResponse {
     let gzip =
-        gzip && !answer.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(header::CONTENT_ENCODING.as_str()));
-    let mut response = start(context, answer.code);
-    for (name, value) in answer.headers {
+        gzip && !reply.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(header::CONTENT_ENCODING.as_str()));
+    let mut response = start(context, reply.code);
+    for (name, value) in reply.headers {
         response.insert_header((name, value));
     }
-    match answer.body {
-        Body::Full(body) if body.is_empty() && answer.content_type.is_empty() => response.finish(),
-        Body::Full(body) => bytes(response, &answer.content_type, body, gzip),
-        Body::Stream(stream) => response.content_type(answer.content_type).streaming(stream),
+    match reply.body {
+        Body::Full(body) if body.is_empty() && reply.content_type.is_empty() => response.finish(),
+        Body::Full(body) => bytes(response, &reply.content_type, body, gzip),
+        Body::Stream(stream) => response.content_type(reply.content_type).streaming(stream),
     }
 }
 

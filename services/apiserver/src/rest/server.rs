@@ -63,7 +63,7 @@ pub(super) struct Peer {
 struct State {
     engine: Engine,
     connect: Option<Arc<dyn Connect>>,
-    around: Arc<Middleware>,
+    middleware: Arc<Middleware>,
 }
 
 // === impl Door ===
@@ -75,7 +75,7 @@ impl Listener {
         connect: Option<Arc<dyn Connect>>,
         listener: TcpListener,
         tls: &Arc<ServerConfig>,
-        around: Middleware,
+        middleware: Middleware,
         workers: usize,
     ) -> anyhow::Result<Self> {
         let address = listener.local_addr()?;
@@ -84,9 +84,9 @@ impl Listener {
             keep_alive: Duration::from_secs(90),
             head: Duration::from_secs(32),
             shutdown: 5,
-            retires: around.retires(),
+            retires: middleware.retires(),
         };
-        let state = State { engine, connect, around: Arc::new(around) };
+        let state = State { engine, connect, middleware: Arc::new(middleware) };
         let server = trireme_https::serve(listener, tls, settings, note_peer, move || {
             App::new().app_data(web::Data::new(state.clone())).default_service(web::to(handle))
         })?;
@@ -105,15 +105,15 @@ async fn handle(state: web::Data<State>, http: HttpRequest, payload: Payload) ->
         return HttpResponse::RequestHeaderFieldsTooLarge().finish();
     }
     let head = read_head(&http, &state.engine);
-    let _guest = match state.around.enter(&http, &head) {
+    let _active = match state.middleware.enter(&http, &head) {
         Ok(guest) => guest,
         Err(too_late) => return too_late,
     };
-    let headers = state.around.headers(&http);
-    let mut response = if state.around.is_preflight(&http) {
+    let headers = state.middleware.headers(&http);
+    let mut response = if state.middleware.is_preflight(&http) {
         respond::start(&Context::new(head.info, UserInfo::default()), 204).finish()
     } else {
-        answer(&state, http, payload, head).await
+        build_response(&state, http, payload, head).await
     };
     for (name, value) in headers {
         response.headers_mut().insert(name, value);
@@ -121,13 +121,13 @@ async fn handle(state: web::Data<State>, http: HttpRequest, payload: Payload) ->
     response
 }
 
-async fn answer(state: &State, http: HttpRequest, payload: Payload, mut head: Request) -> HttpResponse {
+async fn build_response(state: &State, http: HttpRequest, payload: Payload, mut head: Request) -> HttpResponse {
     let gzip = accepts_gzip(&http);
     head.gzip = gzip;
     let chunked = http.headers().contains_key(header::TRANSFER_ENCODING);
     let served = AssertUnwindSafe(serve(state, http, payload, head)).catch_unwind().await;
     match served {
-        Ok(Outcome::Answered(response)) => response,
+        Ok(Outcome::Responded(response)) => response,
         Ok(Outcome::Served(all)) => {
             let (served, request, style, rest) = *all;
             let response = respond::respond(served, &request, style, gzip);
@@ -137,52 +137,52 @@ async fn answer(state: &State, http: HttpRequest, payload: Payload, mut head: Re
             // The panic's own message is in the log.
             let context = Context::new(Default::default(), UserInfo::default());
             let style = style(Form::default());
-            respond::refused(&context, &Request::default(), &Status::internal(PANICKED), &style)
+            respond::rejected(&context, &Request::default(), &Status::internal(PANICKED), &style)
         }
     }
 }
 
 enum Outcome {
-    Answered(HttpResponse),
+    Responded(HttpResponse),
     /// Includes the unread rest of the request's body.
     Served(Box<(Served, Request, Style, Payload)>),
 }
 
 async fn serve(state: &State, http: HttpRequest, mut payload: Payload, mut request: Request) -> Outcome {
-    let early = async |request: Request, refusal: Status, style: Style, payload: Payload| {
-        let served = state.engine.refuse(&request, refusal).await;
+    let early = async |request: Request, rejection: Status, style: Style, payload: Payload| {
+        let served = state.engine.reject(&request, rejection).await;
         Outcome::Served(Box::new((served, request, style, payload)))
     };
-    let (mut style, refusal) = negotiate(&state.engine, &request);
+    let (mut style, rejection) = negotiate(&state.engine, &request);
     // The response comes from another server, so any media type may be requested.
     if let Some(connect) = state.connect.as_ref().filter(|connect| connect.wants(&request)) {
         return match state.engine.admit(&request).await {
             Ok(admitted) => {
-                let answering = connect.connect(admitted.call.context.clone(), http, payload);
-                let response = answering.instrument(admitted.call.span.clone()).await;
+                let pending = connect.connect(admitted.call.context.clone(), http, payload);
+                let response = pending.instrument(admitted.call.span.clone()).await;
                 let ending = state.engine.passed(&admitted, &request, response.status().as_u16()).await;
-                Outcome::Answered(held(response, ending))
+                Outcome::Responded(held(response, ending))
             }
             Err(served) => Outcome::Served(Box::new((*served, request, style, payload))),
         };
     }
-    if let Some(refusal) = refusal {
-        return early(request, refusal, style, payload).await;
+    if let Some(rejection) = rejection {
+        return early(request, rejection, style, payload).await;
     }
     match IncludeObject::parse(request.param("includeObject")) {
         Ok(include) => style.include = include,
-        Err(refusal) => return early(request, refusal, style, payload).await,
+        Err(rejection) => return early(request, rejection, style, payload).await,
     }
-    let socket = match websocket::Terms::of(&http, &request.info, style.form.format) {
+    let socket = match websocket::Negotiated::of(&http, &request.info, style.form.format) {
         Ok(socket) => socket,
-        Err(refusal) => return early(request, refusal, style, payload).await,
+        Err(rejection) => return early(request, rejection, style, payload).await,
     };
     let body = takes_body(&request);
     let body = async { if body { read_body(&http, &mut payload).await } else { Ok(Bytes::new()) } };
     let served = state.engine.serve_with(&mut request, body).await;
     style.now = served.context.now;
     match socket {
-        Some(socket) => Outcome::Answered(respond::over_websocket(served, &request, style, socket, payload)),
+        Some(socket) => Outcome::Responded(respond::over_websocket(served, &request, style, socket, payload)),
         None => Outcome::Served(Box::new((served, request, style, payload))),
     }
 }
@@ -198,12 +198,12 @@ fn takes_body(request: &Request) -> bool {
 fn negotiate(engine: &Engine, request: &Request) -> (Style, Option<Status>) {
     let info = &request.info;
     // A client that accepts no error format gets pretty-printed text.
-    let mut refusal = accept::plain(&request.accept).unwrap_or(Form { pretty: true, ..Form::default() });
-    refusal.pretty |= wants_pretty(request);
-    let style = |form: Form| Style { form, refusal: refusal.clone(), ..style(Form::default()) };
+    let mut rejection = accept::plain(&request.accept).unwrap_or(Form { pretty: true, ..Form::default() });
+    rejection.pretty |= wants_pretty(request);
+    let style = |form: Form| Style { form, rejection: rejection.clone(), ..style(Form::default()) };
     let kind =
         if info.is_resource { engine.kinds().by_resource(&info.group, &info.version, &info.resource) } else { None };
-    let Some(kind) = kind else { return (style(refusal.clone()), None) };
+    let Some(kind) = kind else { return (style(rejection.clone()), None) };
     let objects = match kind.custom {
         Some(_) => Objects::Custom,
         None => Objects::Builtin {
@@ -217,12 +217,12 @@ fn negotiate(engine: &Engine, request: &Request) -> (Style, Option<Status>) {
         .and_then(|form| if info.verb == "watch" { accept::streams(&form).map(|()| form) } else { Ok(form) });
     match form {
         Ok(form) => (style(Form { pretty: form.pretty || wants_pretty(request), ..form }), None),
-        Err(why) => (style(refusal.clone()), Some(why)),
+        Err(reason) => (style(rejection.clone()), Some(reason)),
     }
 }
 
 fn style(form: Form) -> Style {
-    Style { refusal: form.clone(), form, include: IncludeObject::default(), now: jiff::Timestamp::now() }
+    Style { rejection: form.clone(), form, include: IncludeObject::default(), now: jiff::Timestamp::now() }
 }
 
 /// Whether to pretty-print: on request, and for browsers and curl.
@@ -246,17 +246,17 @@ mod tests {
 
     /// Like upstream's `ContentEncodingSupported`.
     #[test]
-    fn who_refuses_gzip_gets_none() {
-        for (asked, is_taken) in [("gzip", true), ("br, gzip", true), ("gzip;q=0", false), ("identity", false)] {
-            let request = actix_web::test::TestRequest::default().insert_header((header::ACCEPT_ENCODING, asked));
-            assert_eq!(accepts_gzip(&request.to_http_request()), is_taken, "{asked}");
+    fn honors_a_gzip_opt_out() {
+        for (requested, is_taken) in [("gzip", true), ("br, gzip", true), ("gzip;q=0", false), ("identity", false)] {
+            let request = actix_web::test::TestRequest::default().insert_header((header::ACCEPT_ENCODING, requested));
+            assert_eq!(accepts_gzip(&request.to_http_request()), is_taken, "{requested}");
         }
     }
 
     /// Like upstream's `isPrettyPrint`.
     #[test]
-    fn people_get_line_breaks() {
-        for (asked, program, pretty) in [
+    fn pretty_prints_for_browsers_and_curl() {
+        for (requested, program, pretty) in [
             (None, "curl/8.5.0", true),
             (None, "kubectl/v1.37.2", false),
             (Some("true"), "kubectl/v1.37.2", true),
@@ -266,9 +266,9 @@ mod tests {
             (Some(""), "curl/8.5.0", true),
             (Some(""), "kubectl/v1.37.2", false),
         ] {
-            let query = asked.map(|value| ("pretty".to_owned(), value.to_owned())).into_iter().collect();
+            let query = requested.map(|value| ("pretty".to_owned(), value.to_owned())).into_iter().collect();
             let request = Request { query, user_agent: program.to_owned(), ..Request::default() };
-            assert_eq!(wants_pretty(&request), pretty, "{asked:?} by {program}");
+            assert_eq!(wants_pretty(&request), pretty, "{requested:?} by {program}");
         }
     }
 }

@@ -20,7 +20,7 @@ const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
 
 /// The settings negotiated with a WebSocket client.
-pub(super) struct Terms {
+pub(super) struct Negotiated {
     http: HttpRequest,
     protocol: Option<HeaderValue>,
     framing: Framing,
@@ -36,7 +36,7 @@ enum Framing {
 
 // === impl Terms ===
 
-impl Terms {
+impl Negotiated {
     /// Returns `None` if no WebSocket is requested, or this response cannot be sent over one.
     ///
     /// # Errors
@@ -57,14 +57,14 @@ impl Terms {
 
     /// Switches protocols and sends the messages, until they end or the client disconnects.
     pub(super) fn send(self, payload: Payload, messages: impl Stream<Item = Bytes> + 'static) -> HttpResponse {
-        let (mut response, session, said) = match actix_ws::handle(&self.http, payload) {
+        let (mut response, session, message) = match actix_ws::handle(&self.http, payload) {
             Ok(socket) => socket,
             Err(handshake) => return handshake.error_response(),
         };
         if let Some(protocol) = self.protocol {
             response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
         }
-        actix_web::rt::spawn(carry(session, said, messages, self.framing));
+        actix_web::rt::spawn(carry(session, message, messages, self.framing));
         response
     }
 }
@@ -91,7 +91,7 @@ fn of_log<'a>(offered: &[&'a str]) -> Result<(Option<&'a str>, Framing), Status>
 
 async fn carry(
     mut session: Session,
-    mut said: MessageStream,
+    mut reported: MessageStream,
     messages: impl Stream<Item = Bytes>,
     framing: Framing,
 ) -> Result<(), Closed> {
@@ -104,7 +104,7 @@ async fn carry(
                 (Some(bytes), Framing::Base64) => session.text(STANDARD.encode(bytes)).await?,
                 (None, _) => break,
             },
-            word = said.next() => match word {
+            word = reported.next() => match word {
                 Some(Ok(Message::Ping(data))) => session.pong(&data).await?,
                 Some(Ok(Message::Close(_)) | Err(_)) | None => break,
                 Some(Ok(_)) => {}

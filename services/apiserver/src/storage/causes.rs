@@ -38,7 +38,7 @@ pub(crate) fn to_store(cause: Option<Cause>, fence: Option<&resources::Fence>, n
 }
 
 /// Converts a cause to the gRPC endpoint's form.
-pub(crate) fn to_door(cause: &Cause) -> resources::Cause {
+pub(crate) fn to_grpc(cause: &Cause) -> resources::Cause {
     let text = |parent: Option<TraceParent>| parent.map(|p| p.to_string()).unwrap_or_default();
     resources::Cause {
         cause: text(cause.cause),

@@ -28,14 +28,14 @@ use crate::config::Config;
 use crate::error::{Error, TOO_LARGE};
 
 /// The timeout of a call to one member, after which another is tried.
-const ATTEMPT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The connection timeout. It includes TLS, because the kernel accepts connections for a stopped process.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The keepalive interval and timeout. Detecting an unresponsive member takes no longer than replacing one that
 /// crashed.
-const SILENCE: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const KEEPALIVE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// The number of keys per page of a long read.
 const PAGE: i64 = 1000;
 
@@ -65,9 +65,9 @@ pub(crate) struct Client {
 
 /// A response, and whether an earlier attempt of the call may have taken effect unnoticed.
 #[derive(Debug)]
-pub(crate) struct Answered<T> {
+pub(crate) struct CallResult<T> {
     /// The response.
-    pub(crate) answer: T,
+    pub(crate) response: T,
     /// Whether an earlier attempt ended without a response.
     pub(crate) repeated: bool,
 }
@@ -116,43 +116,43 @@ impl Client {
     }
 
     /// Switches to another member, unless another caller has already switched from `from`.
-    fn turn(&self, from: usize) {
+    fn switch_member(&self, from: usize) {
         let next = (from + 1) % self.members.get().len();
         let _ = self.current.compare_exchange(from, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// Abandons the current member, so that the next call goes to another.
     pub(crate) fn give_up(&self) {
-        self.turn(self.current.load(Ordering::Relaxed));
+        self.switch_member(self.current.load(Ordering::Relaxed));
     }
 
     /// Retries until a member responds or the deadline passes. The call may reach the store more than once.
-    pub(crate) async fn call<T, F>(&self, deadline: Instant, op: impl Fn(Member) -> F) -> Result<Answered<T>, Error>
+    pub(crate) async fn call<T, F>(&self, deadline: Instant, op: impl Fn(Member) -> F) -> Result<CallResult<T>, Error>
     where
         F: Future<Output = Result<Response<T>, tonic::Status>>,
     {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).with_jitter(1.0);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF).with_jitter(1.0);
         let mut repeated = false;
         loop {
             let (at, member) = self.current_member();
-            let until = deadline.min(Instant::now() + ATTEMPT);
-            let mut turns = true;
-            let why = match timeout_at(until, op(member)).await {
-                Ok(Ok(response)) => return Ok(Answered { answer: response.into_inner(), repeated }),
+            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+            let mut switches = true;
+            let reason = match timeout_at(until, op(member)).await {
+                Ok(Ok(response)) => return Ok(CallResult { response: response.into_inner(), repeated }),
                 Ok(Err(status)) if transient(&status) => {
-                    turns = !is_well(&status);
+                    switches = !is_leader_change(&status);
                     status.message().to_owned()
                 }
-                Ok(Err(status)) => return Err(refusal(status)),
+                Ok(Err(status)) => return Err(rejection(status)),
                 Err(_) => "no answer".to_owned(),
             };
             repeated = true;
-            if turns {
-                self.turn(at);
+            if switches {
+                self.switch_member(at);
             }
             let delay = backoff.wait();
             if Instant::now() + delay >= deadline {
-                return Err(Error::StoreTimeout(why));
+                return Err(Error::StoreTimeout(reason));
             }
             sleep(delay).await;
         }
@@ -161,34 +161,34 @@ impl Client {
     /// Reads one key, linearizable.
     pub(crate) async fn get(&self, key: &str, deadline: Instant) -> Result<(Option<KeyValue>, i64), Error> {
         let request = RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..RangeRequest::default() };
-        let mut answer = self.range(request, deadline).await?;
-        Ok((answer.kvs.pop(), revision(&answer)))
+        let mut response = self.range(request, deadline).await?;
+        Ok((response.kvs.pop(), revision(&response)))
     }
 
     /// Sends one Range request.
     pub(crate) async fn range(&self, request: RangeRequest, deadline: Instant) -> Result<RangeResponse, Error> {
-        let answered = self
+        let responded = self
             .call(deadline, |mut member| {
                 let request = request.clone();
                 async move { member.kv.range(request).await }
             })
             .await?;
-        if let Some(header) = &answered.answer.header {
+        if let Some(header) = &responded.response.header {
             self.cluster.store(header.cluster_id, Ordering::Relaxed);
         }
-        Ok(answered.answer)
+        Ok(responded.response)
     }
 
     /// The store's identity and its linearizable revision; None for etcd, which has no such call.
     pub(crate) async fn read_index(&self, deadline: Instant) -> Result<Option<ReadIndexResponse>, Error> {
-        let asked = |mut member: Member| async move {
+        let pending = |mut member: Member| async move {
             match member.store.read_index(ReadIndexRequest {}).await {
-                Ok(answer) => Ok(answer.map(Some)),
+                Ok(response) => Ok(response.map(Some)),
                 Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(None)),
                 Err(status) => Err(status),
             }
         };
-        Ok(self.call(deadline, asked).await?.answer)
+        Ok(self.call(deadline, pending).await?.response)
     }
 
     /// The id of the store's cluster; 0 before the store was first read.
@@ -214,22 +214,22 @@ impl Client {
         &self,
         prefix: &str,
         at: i64,
-        patience: Duration,
+        timeout: Duration,
         mut each: impl FnMut(Vec<KeyValue>),
     ) -> Result<i64, Error> {
         let mut revision_read = at;
         let mut after = String::new();
         loop {
             let page = Page { after: &after, limit: PAGE, revision: revision_read };
-            let answer = self.page(prefix, page, Instant::now() + patience).await?;
+            let response = self.page(prefix, page, Instant::now() + timeout).await?;
             if revision_read == 0 {
-                revision_read = revision(&answer);
+                revision_read = revision(&response);
             }
-            let more = answer.more;
-            if let Some(last) = answer.kvs.last() {
+            let more = response.more;
+            if let Some(last) = response.kvs.last() {
                 after = String::from_utf8_lossy(&last.key).into_owned();
             }
-            each(answer.kvs);
+            each(response.kvs);
             if !more {
                 return Ok(revision_read);
             }
@@ -254,8 +254,8 @@ impl Member {
 }
 
 /// The revision of a response.
-pub(crate) fn revision(answer: &RangeResponse) -> i64 {
-    answer.header.as_ref().map_or(0, |header| header.revision)
+pub(crate) fn revision(response: &RangeResponse) -> i64 {
+    response.header.as_ref().map_or(0, |header| header.revision)
 }
 
 /// The first key after all keys that start with `prefix`.
@@ -282,14 +282,14 @@ pub(crate) fn transient(status: &tonic::Status) -> bool {
 
 /// Whether the member itself is healthy, and the call failed because the leader changed. The next member may be that
 /// leader.
-fn is_well(status: &tonic::Status) -> bool {
+fn is_leader_change(status: &tonic::Status) -> bool {
     matches!(
         status.message(),
         "etcdserver: leader changed" | "etcdserver: request timed out, possibly due to previous leader failure"
     )
 }
 
-fn refusal(status: tonic::Status) -> Error {
+fn rejection(status: tonic::Status) -> Error {
     let message = status.message();
     if message.contains("has been compacted") {
         Error::Compacted
@@ -300,7 +300,7 @@ fn refusal(status: tonic::Status) -> Error {
     } else if message == TOO_LARGE || message.contains("message larger than max") {
         Error::TooLarge
     } else {
-        Error::Refused(Box::new(status))
+        Error::Rejected(Box::new(status))
     }
 }
 
@@ -332,9 +332,9 @@ impl Servers {
 
 fn channel(url: &str, tls: &ClientTlsConfig) -> Result<Channel, tonic::transport::Error> {
     let mut endpoint = Endpoint::from_shared(url.to_owned())?
-        .connect_timeout(CONNECT)
-        .http2_keep_alive_interval(SILENCE)
-        .keep_alive_timeout(SILENCE)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(4 << 20);
@@ -366,7 +366,7 @@ mod tests {
     }
 
     /// Simulates a member whose process is stopped: the kernel accepts connections, but nothing reads them.
-    async fn silent(scheme: &str) -> (tokio::net::TcpListener, Client) {
+    async fn unresponsive(scheme: &str) -> (tokio::net::TcpListener, Client) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let config = <Config as clap::Parser>::try_parse_from(["trireme-apiserver", "--etcd-servers", &url]).unwrap();
@@ -374,25 +374,25 @@ mod tests {
     }
 
     async fn waits_for(client: &Client) -> Duration {
-        let begun = Instant::now();
+        let started = Instant::now();
         client.member().kv.range(RangeRequest::default()).await.unwrap_err();
-        begun.elapsed()
+        started.elapsed()
     }
 
     #[tokio::test]
-    async fn nobody_waits_long_for_a_member_that_is_silent() {
-        let (_listener, client) = silent("http").await;
+    async fn fails_over_from_an_unresponsive_member() {
+        let (_listener, client) = unresponsive("http").await;
         let waited = waits_for(&client).await;
-        assert!(waited >= SILENCE && waited < ATTEMPT, "an open connection: {waited:?}");
+        assert!(waited >= KEEPALIVE && waited < ATTEMPT_TIMEOUT, "an open connection: {waited:?}");
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let (_listener, client) = silent("https").await;
+        let (_listener, client) = unresponsive("https").await;
         let waited = waits_for(&client).await;
-        assert!(waited < ATTEMPT, "a new connection: {waited:?}");
+        assert!(waited < ATTEMPT_TIMEOUT, "a new connection: {waited:?}");
     }
 
     #[test]
-    fn a_member_that_tells_of_a_new_leader_is_asked_again() {
-        assert!(is_well(&tonic::Status::unavailable("etcdserver: leader changed")));
-        assert!(!is_well(&tonic::Status::unavailable("etcdserver: no leader")));
+    fn retries_the_same_member_after_a_leader_change() {
+        assert!(is_leader_change(&tonic::Status::unavailable("etcdserver: leader changed")));
+        assert!(!is_leader_change(&tonic::Status::unavailable("etcdserver: no leader")));
     }
 }

@@ -21,7 +21,7 @@ use crate::contract::{Pairs, Stored, TypeMeta};
 use crate::error::{Error, ValueError};
 
 /// The prefix of every [`Stored`] body, which the revision follows.
-const BEGINNING: &str = r#"{"metadata":{"resourceVersion":""#;
+const BODY_PREFIX: &str = r#"{"metadata":{"resourceVersion":""#;
 
 /// Builds `Stored` objects of one kind.
 #[derive(Debug, Clone)]
@@ -100,7 +100,7 @@ impl Codec {
     fn complete(&self, object: Value) -> Result<Value, ValueError> {
         let kind = &self.kind;
         let (mut object, _) =
-            kind.decode(object, Strictness::Ignore).map_err(|status| ValueError::Misfit(Box::new(status)))?;
+            kind.decode(object, Strictness::Ignore).map_err(|status| ValueError::SchemaMismatch(Box::new(status)))?;
         kind.default(&mut object);
         Ok(object)
     }
@@ -111,10 +111,10 @@ impl Codec {
     }
 
     /// Returns the value to store for an object, and the object as it will be read back, without its revision and
-    /// cause. The latter is `None` for a custom resource, because its CRD is applied again on every read. `worded` is a
+    /// cause. The latter is `None` for a custom resource, because its CRD is applied again on every read. `raw_member` is a
     /// member that is already serialized.
-    pub(crate) fn write(&self, key: &str, object: &Value, worded: Option<(&str, &str)>) -> (Bytes, Option<Stored>) {
-        let printed = Printed::worded(object, worded);
+    pub(crate) fn write(&self, key: &str, object: &Value, raw_member: Option<(&str, &str)>) -> (Bytes, Option<Stored>) {
+        let printed = Printed::with_raw_member(object, raw_member);
         let stored = self.kind.custom.is_none().then(|| self.known(key, object, &printed, 0, None));
         (printed.into_value(), stored)
     }
@@ -190,8 +190,8 @@ fn may_lack_defaults(value: &[u8]) -> bool {
 /// Returns the same content at another revision, such as an object's last version at the revision of its deletion.
 pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
     let (before, now) = (last.revision.to_string(), revision.to_string());
-    let rest = last.body.get(BEGINNING.len() + before.len()..).unwrap_or_default();
-    let body = [BEGINNING.as_bytes(), now.as_bytes(), rest].concat().into();
+    let rest = last.body.get(BODY_PREFIX.len() + before.len()..).unwrap_or_default();
+    let body = [BODY_PREFIX.as_bytes(), now.as_bytes(), rest].concat().into();
     let moved = |at: usize| at + now.len() - before.len();
     let managers = moved(last.managers.start)..moved(last.managers.end);
     Stored { revision, cause, body, managers, ..last.clone() }
@@ -199,8 +199,8 @@ pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>
 
 /// Returns the body of a [`Stored`] and the range of its managed fields, which come last in the metadata.
 pub(super) fn print(metadata: &Parts<'_>, revision: i64, parts: &Parts<'_>) -> (Bytes, Range<usize>) {
-    let mut body = Vec::with_capacity(BEGINNING.len() + parts.length() + 24);
-    body.extend_from_slice(BEGINNING.as_bytes());
+    let mut body = Vec::with_capacity(BODY_PREFIX.len() + parts.length() + 24);
+    body.extend_from_slice(BODY_PREFIX.as_bytes());
     body.extend_from_slice(revision.to_string().as_bytes());
     body.push(b'"');
     for (name, value) in metadata.iter().filter(|(name, _)| !matches!(*name, "resourceVersion" | "managedFields")) {
@@ -250,16 +250,16 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_told_with_and_without_its_managers() {
+    fn encodes_with_and_without_managed_fields() {
         let codec = Codec::new(Registry::builtin().by_resource("", "v1", "configmaps").unwrap());
         let object = json!({
             "metadata": {"name": "a", "managedFields": [{"manager": "m, \"}"}], "zone": "z"},
             "data": {"metadata": "}", "quo\"te": "x"},
         });
-        let made = codec.make("/k", &object, 7, None);
+        let created = codec.make("/k", &object, 7, None);
         let read = codec.read("/k", &value(&object), 7, None).unwrap();
         let later = at_revision(&read, 10, None);
-        for (stored, revision) in [(&made, "7"), (&read, "7"), (&later, "10")] {
+        for (stored, revision) in [(&created, "7"), (&read, "7"), (&later, "10")] {
             let mut whole = object.clone();
             whole["apiVersion"] = json!("v1");
             whole["kind"] = json!("ConfigMap");
@@ -278,7 +278,7 @@ mod tests {
 
     /// The object prepared before a write equals the one decoded afterwards.
     #[test]
-    fn a_written_object_is_read_as_foreseen() {
+    fn written_object_reads_back_as_announced() {
         let kind = Registry::builtin().by_resource("", "v1", "pods").unwrap();
         let codec = Codec::new(kind);
         let object = json!({
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_may_be_written_otherwise_than_we_would() {
+    fn preserves_raw_member_text() {
         let codec = Codec::new(Registry::builtin().by_resource("apps", "v1", "controllerrevisions").unwrap());
         let object = json!({"metadata": {"name": "a"}, "data": {"a": 1}, "revision": 1});
         let (value, pending_writes) = codec.write("/k", &object, Some(("data", r#"{"a": 1}"#)));
@@ -315,7 +315,7 @@ mod tests {
 
     /// A kind may read a selectable field from a path other than its name, so that path must be decoded too.
     #[test]
-    fn selectable_fields_are_what_the_whole_object_says() {
+    fn selectable_fields_match_the_parsed_object() {
         let kinds = Registry::builtin().iter().filter(|kind| !kind.hooks.selectable_field_names().is_empty());
         // A field of the wrong type counts as absent.
         for (kind, set) in kinds.flat_map(|kind| [json!("x"), json!(7), json!(true)].map(|set| (kind, set))) {
@@ -325,12 +325,12 @@ mod tests {
                 *at = set.clone();
             }
             let stored = Codec::new(kind.clone()).read("/k", &value(&object), 1, None).unwrap();
-            let told: Vec<(String, String)> =
+            let reported: Vec<(String, String)> =
                 stored.fields.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
             let names = kind.hooks.selectable_field_names().into_iter();
             let whole: Vec<_> =
                 names.map(|name| (name.to_owned(), kind.hooks.selectable_field(&object, name))).collect();
-            assert_eq!(told, whole, "{} with {set}", kind.plural);
+            assert_eq!(reported, whole, "{} with {set}", kind.plural);
         }
     }
 }

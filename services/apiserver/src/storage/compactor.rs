@@ -65,16 +65,16 @@ async fn round(client: &Client, version: i64, revision: i64) -> Result<(i64, i64
             })),
         }],
     };
-    let answer = client
+    let reply = client
         .call(Instant::now() + TIMEOUT, |mut member| {
             let request = request.clone();
             async move { member.kv.txn(request).await }
         })
         .await?
-        .answer;
-    let now = answer.header.as_ref().map_or(0, |header| header.revision);
-    if !answer.succeeded {
-        let seen = answer.responses.first().and_then(|response| match &response.response {
+        .response;
+    let now = reply.header.as_ref().map_or(0, |header| header.revision);
+    if !reply.succeeded {
+        let seen = reply.responses.first().and_then(|response| match &response.response {
             Some(OpResponse::ResponseRange(range)) => range.kvs.first().map(|kv| kv.version),
             _ => None,
         });

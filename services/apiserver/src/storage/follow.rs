@@ -161,26 +161,26 @@ pub(super) async fn watch(
     let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
     let mut member = client.member();
     let opened = tokio::time::timeout(TIMEOUT, member.watch.watch(outgoing)).await;
-    let mut answers = match opened {
-        Ok(Ok(answers)) => answers.into_inner(),
+    let mut responses = match opened {
+        Ok(Ok(responses)) => responses.into_inner(),
         Ok(Err(status)) => return Err(Error::Watch(Box::new(status))),
         Err(_) => return Err(Error::StoreTimeout("no watch".to_owned())),
     };
     let mut pending = Pending::default();
     loop {
-        let answer = tokio::select! {
-            answer = answers.message() => answer,
+        let response = tokio::select! {
+            response = responses.message() => response,
             () = feed.closed() => return Err(stopped()),
         };
-        match answer {
-            Ok(Some(answer)) => {
-                if answer.compact_revision > 0 {
+        match response {
+            Ok(Some(response)) => {
+                if response.compact_revision > 0 {
                     return Err(Error::Compacted);
                 }
-                if answer.canceled {
-                    return Err(Error::WatchCancelled(answer.cancel_reason));
+                if response.canceled {
+                    return Err(Error::WatchCancelled(response.cancel_reason));
                 }
-                hand_on(pending.take(answer), last, feed).await?;
+                deliver(pending.take(response), last, feed).await?;
                 if *last >= until {
                     return Ok(());
                 }
@@ -193,7 +193,7 @@ pub(super) async fn watch(
 
 /// Sends these messages to the cache. `last` advances only past delivered ones, so a cancelled caller resumes exactly
 /// there.
-async fn hand_on(steps: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>) -> Result<(), Error> {
+async fn deliver(steps: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>) -> Result<(), Error> {
     for step in steps {
         let reached = match &step {
             Feed::Revision { revision, .. } | Feed::Progress(revision) => *revision,
@@ -210,10 +210,10 @@ async fn hand_on(steps: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>) ->
 struct Pending(BTreeMap<i64, Vec<Event>>);
 
 impl Pending {
-    fn take(&mut self, answer: WatchResponse) -> Vec<Feed> {
-        let (fragment, head) = (answer.fragment, answer.header.as_ref().map_or(0, |header| header.revision));
-        let progress = answer.events.is_empty() && !answer.created && !fragment && self.0.is_empty();
-        for event in answer.events {
+    fn take(&mut self, response: WatchResponse) -> Vec<Feed> {
+        let (fragment, head) = (response.fragment, response.header.as_ref().map_or(0, |header| header.revision));
+        let progress = response.events.is_empty() && !response.created && !fragment && self.0.is_empty();
+        for event in response.events {
             let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
             self.0.entry(revision).or_default().push(event);
         }
@@ -243,16 +243,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_the_cache_did_not_take_is_not_counted() {
+    async fn undelivered_revisions_do_not_advance_the_feed() {
         let (feed, mut fed) = mpsc::channel(1);
         let step = |revision| Feed::Revision { revision, events: Vec::new() };
         let mut last = 4;
         // The channel holds one message, so the second send blocks and is cancelled.
-        let dropped = hand_on(vec![step(5), step(6), Feed::Progress(7)], &mut last, &feed).now_or_never();
+        let dropped = deliver(vec![step(5), step(6), Feed::Progress(7)], &mut last, &feed).now_or_never();
         assert!(dropped.is_none());
         assert_eq!(last, 5);
         assert!(matches!(fed.recv().await, Some(Feed::Revision { revision: 5, .. })));
-        hand_on(vec![step(last + 1)], &mut last, &feed).await.unwrap();
+        deliver(vec![step(last + 1)], &mut last, &feed).await.unwrap();
         assert!(matches!(fed.recv().await, Some(Feed::Revision { revision: 6, .. })));
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Follower {
 /// Why following stopped.
 enum End {
     /// The store compacted revisions that were not seen yet, or was restored, so everything must be relisted.
-    Anew,
+    Relist,
     /// The store is a stock etcd, which publishes nothing.
     Foreign,
 }
@@ -42,7 +42,7 @@ impl Follower {
         let mut backoff = follow::backoff();
         loop {
             match self.follow().await {
-                Ok(End::Anew) => backoff.reset(),
+                Ok(End::Relist) => backoff.reset(),
                 Ok(End::Foreign) => return follow::run(self.client, self.root, self.feed).await,
                 Err(Error::Stopped(_)) => return,
                 Err(Error::Compacted) => {
@@ -58,7 +58,7 @@ impl Follower {
     }
 
     async fn follow(&mut self) -> Result<End, Error> {
-        let Some(store) = self.ask().await? else { return Ok(End::Foreign) };
+        let Some(store) = self.query_store().await? else { return Ok(End::Foreign) };
         let mut hints = self.bus.subscribe(store.cluster_id).await?;
         let listed = follow::list(&self.client, &self.root, &self.feed).await?;
         let mut sequence = Sequence::new(store.cluster_id, store.incarnation, listed.revision, Instant::now());
@@ -70,7 +70,7 @@ impl Follower {
                 () = sleep_until(due.unwrap_or_else(|| Instant::now() + TIMEOUT)) => {
                     match sequence.due(Instant::now()) {
                         Some(Missing::Gap { to, .. }) => self.catch_up(&mut sequence, to).await?,
-                        Some(Missing::Silent) => if let Some(end) = self.silence(&mut sequence, &mut hints).await? {
+                        Some(Missing::Silent) => if let Some(end) = self.watch_store(&mut sequence, &mut hints).await? {
                             return Ok(end);
                         },
                         None => {}
@@ -85,14 +85,14 @@ impl Follower {
                 }
                 () = self.feed.closed() => return Err(stopped()),
             };
-            if self.hear(&mut sequence, hint).await? {
-                return Ok(End::Anew);
+            if self.handle_hint(&mut sequence, hint).await? {
+                return Ok(End::Relist);
             }
         }
     }
 
     /// Processes a hint. Returns whether the store was restored.
-    async fn hear(&self, sequence: &mut Sequence, hint: Hint) -> Result<bool, Error> {
+    async fn handle_hint(&self, sequence: &mut Sequence, hint: Hint) -> Result<bool, Error> {
         let message = match hint {
             Hint::Interrupted => return Ok(false),
             Hint::Head(head) => {
@@ -140,7 +140,7 @@ impl Follower {
     }
 
     /// Follows the store's Watch until head hints from the leader resume.
-    async fn silence(&self, sequence: &mut Sequence, hints: &mut Subscriber) -> Result<Option<End>, Error> {
+    async fn watch_store(&self, sequence: &mut Sequence, hints: &mut Subscriber) -> Result<Option<End>, Error> {
         tracing::debug!("no heartbeat on the bus; watching the store directly");
         let mut last = sequence.revision();
         let mut backoff = follow::backoff();
@@ -156,7 +156,7 @@ impl Follower {
                             Hint::Head(head) => {
                                 let other = sequence.head(&head, Instant::now()) == Verdict::OtherIncarnation;
                                 if other && self.restored(sequence).await? {
-                                    return Ok(Some(End::Anew));
+                                    return Ok(Some(End::Relist));
                                 }
                             }
                             Hint::Revision { .. } | Hint::Interrupted => {}
@@ -181,11 +181,11 @@ impl Follower {
     }
 
     async fn restored(&self, sequence: &Sequence) -> Result<bool, Error> {
-        Ok(self.ask().await?.is_none_or(|store| store.incarnation != sequence.incarnation()))
+        Ok(self.query_store().await?.is_none_or(|store| store.incarnation != sequence.incarnation()))
     }
 
     /// Queries the store's identity. Returns `None` for a stock etcd.
-    async fn ask(&self) -> Result<Option<ReadIndexResponse>, Error> {
+    async fn query_store(&self) -> Result<Option<ReadIndexResponse>, Error> {
         self.client.read_index(Instant::now() + TIMEOUT).await
     }
 }

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_upstreams() {
+    fn keys_match_upstream() {
         assert_eq!(key("/registry", "pods", "default", "web"), "/registry/pods/default/web");
         assert_eq!(key("/registry", "minions", "", "n1"), "/registry/minions/n1");
         assert_eq!(key("/registry", "services/specs", "a", ""), "/registry/services/specs/a/");

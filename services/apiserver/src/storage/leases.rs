@@ -10,7 +10,7 @@ use super::Client;
 use crate::error::Error;
 
 /// The maximum number of values that share a lease.
-const SHARED_BY: u32 = 1000;
+const MAX_VALUES_PER_LEASE: u32 = 1000;
 
 /// Provides store leases with a fixed TTL.
 pub(crate) struct Leases {
@@ -40,21 +40,21 @@ impl Leases {
     /// their own deadline.
     async fn hold(&self, deadline: Instant) -> Result<MutexGuard<'_, Current>, Error> {
         let held = timeout_at(deadline, self.current.lock()).await;
-        held.map_err(|_| Error::StoreTimeout("no lease for a value that expires".to_owned()))
+        held.map_err(|_| Error::StoreTimeout("timed out waiting for a store lease".to_owned()))
     }
 
     /// Returns a lease for one more value.
     pub(crate) async fn take(&self, client: &Client, deadline: Instant) -> Result<i64, Error> {
         let mut current = self.hold(deadline).await?;
         let now = Instant::now();
-        if current.used < SHARED_BY && current.until.is_some_and(|until| now < until) {
+        if current.used < MAX_VALUES_PER_LEASE && current.until.is_some_and(|until| now < until) {
             current.used += 1;
             return Ok(current.id);
         }
         // Extend the TTL by the reuse period.
         let request = LeaseGrantRequest { ttl: (self.ttl + self.shared).as_secs().max(1) as i64, id: 0 };
         let granted =
-            client.call(deadline, |mut member| async move { member.lease.lease_grant(request).await }).await?.answer;
+            client.call(deadline, |mut member| async move { member.lease.lease_grant(request).await }).await?.response;
         *current = Current { id: granted.id, used: 1, until: Some(now + self.shared) };
         Ok(granted.id)
     }
@@ -66,13 +66,13 @@ mod tests {
 
     /// Like upstream's `getReuseDurationSecondsLocked`.
     #[test]
-    fn a_lease_is_shared_for_a_part_of_its_life() {
-        let shared = |ttl, most| Leases::new(Duration::from_secs(ttl), Duration::from_secs(most)).shared.as_secs();
+    fn lease_is_reused_for_part_of_its_ttl() {
+        let shared = |ttl, max| Leases::new(Duration::from_secs(ttl), Duration::from_secs(max)).shared.as_secs();
         assert_eq!((shared(3600, 60), shared(600, 60), shared(3600, 10)), (60, 30, 10));
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_slow_grant_waits_until_its_deadline() {
+    async fn waiting_for_a_slow_grant_honors_the_deadline() {
         let leases = Leases::new(Duration::from_secs(3600), Duration::from_secs(60));
         let slow = leases.hold(Instant::now()).await.unwrap();
         let waiting = leases.hold(Instant::now() + Duration::from_millis(20));

@@ -32,7 +32,7 @@ impl<'a> Parts<'a> {
     pub(super) fn pick(&self, paths: &[&str]) -> Result<Value, serde_json::Error> {
         let mut picked = Map::new();
         for (name, text) in self.iter() {
-            let below: Vec<&str> = paths.iter().copied().filter_map(|path| behind(path, name)).collect();
+            let below: Vec<&str> = paths.iter().copied().filter_map(|path| strip_segment(path, name)).collect();
             if below.is_empty() {
                 continue;
             }
@@ -59,7 +59,7 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Parts<'a> {
 }
 
 /// Returns the rest of a path if its first segment is `name`.
-fn behind<'p>(path: &'p str, name: &str) -> Option<&'p str> {
+fn strip_segment<'p>(path: &'p str, name: &str) -> Option<&'p str> {
     let (first, rest) = path.split_once('.').unwrap_or((path, ""));
     (first == name).then_some(rest)
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::parts::Parts;
 
 /// The metadata fields that are not stored. The store itself assigns the version.
-const LEFT_OUT: [&str; 2] = ["resourceVersion", "selfLink"];
+const OMITTED: [&str; 2] = ["resourceVersion", "selfLink"];
 
 /// Member names, and the byte ranges of their values.
 type MemberRanges<'a> = Vec<(&'a str, Range<usize>)>;
@@ -25,18 +25,18 @@ pub(super) struct Printed<'a> {
 
 impl<'a> Printed<'a> {
     pub(super) fn of(object: &'a Value) -> Self {
-        Self::worded(object, None)
+        Self::with_raw_member(object, None)
     }
 
     /// Serializes an object, using the given text for one member.
-    pub(super) fn worded(object: &'a Value, worded: Option<(&str, &str)>) -> Self {
+    pub(super) fn with_raw_member(object: &'a Value, raw_member: Option<(&str, &str)>) -> Self {
         let (mut value, mut metadata) = (Vec::new(), MemberRanges::new());
         let members = object.as_object().into_iter().flatten();
-        let members = print(&mut value, members, |out, name, member| match (member, worded) {
+        let members = print(&mut value, members, |out, name, member| match (member, raw_member) {
             (_, Some((known, text))) if known == name => out.extend_from_slice(text.as_bytes()),
             (Value::Object(fields), _) if name == "metadata" => {
-                let kept = fields.iter().filter(|(field, _)| !LEFT_OUT.contains(&field.as_str()));
-                metadata = print(out, kept, |out, _, field| json(out, field));
+                let retained = fields.iter().filter(|(field, _)| !OMITTED.contains(&field.as_str()));
+                metadata = print(out, retained, |out, _, field| json(out, field));
             }
             (member, _) => json(out, member),
         });
@@ -66,7 +66,7 @@ impl<'a> Printed<'a> {
 
     fn parts<'s>(&'s self, places: &'s MemberRanges<'a>) -> Parts<'s> {
         let text = std::str::from_utf8(&self.value).unwrap_or_default();
-        places.iter().map(|(name, place)| (*name, text.get(place.clone()).unwrap_or_default())).collect()
+        places.iter().map(|(name, location)| (*name, text.get(location.clone()).unwrap_or_default())).collect()
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_object_without_its_version() {
+    fn omits_the_resource_version() {
         let metadata = json!({"name": "a\"b", "resourceVersion": "7"});
         let object = json!({"kind": "K", "metadata": metadata, "data": {"resourceVersion": "é"}});
         let printed = Printed::of(&object);

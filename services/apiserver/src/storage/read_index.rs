@@ -14,14 +14,14 @@ use super::client::{self, Client};
 use crate::error::Error;
 
 /// The maximum number of waiting readers.
-const WAITING: usize = 10_000;
+const MAX_WAITING: usize = 10_000;
 
 type Reply = oneshot::Sender<Result<i64, String>>;
 
 /// A handle to the actor.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
-    questions: mpsc::Sender<(Instant, Reply)>,
+    requests: mpsc::Sender<(Instant, Reply)>,
     newest: watch::Receiver<i64>,
 }
 
@@ -30,9 +30,9 @@ pub(crate) struct ReadIndex {
 impl ReadIndex {
     /// Returns the handle and the actor's loop, which the caller must run.
     pub(crate) fn new(client: Client) -> (Self, impl Future<Output = ()> + Send) {
-        let (questions, inbox) = mpsc::channel(WAITING);
-        let (told, newest) = watch::channel(0);
-        (Self { questions, newest }, run(client, inbox, told))
+        let (requests, inbox) = mpsc::channel(MAX_WAITING);
+        let (published, newest) = watch::channel(0);
+        (Self { requests, newest }, run(client, inbox, published))
     }
 
     /// The latest revision returned to a reader.
@@ -42,59 +42,59 @@ impl ReadIndex {
 
     /// Returns the store's revision at some point after this call.
     pub(crate) async fn get(&self, deadline: Instant) -> Result<i64, Error> {
-        let (reply, answer) = oneshot::channel();
-        self.questions.send((deadline, reply)).await.map_err(|_| Error::Stopped("the read index"))?;
-        match tokio::time::timeout_at(deadline, answer).await {
+        let (reply, response) = oneshot::channel();
+        self.requests.send((deadline, reply)).await.map_err(|_| Error::Stopped("the read index"))?;
+        match tokio::time::timeout_at(deadline, response).await {
             Ok(Ok(Ok(revision))) => Ok(revision),
-            Ok(Ok(Err(why))) => Err(Error::StoreTimeout(why)),
+            Ok(Ok(Err(reason))) => Err(Error::StoreTimeout(reason)),
             Ok(Err(_)) => Err(Error::Stopped("the read index")),
             Err(_) => Err(Error::StoreTimeout("no read index".to_owned())),
         }
     }
 }
 
-async fn run(client: Client, mut inbox: mpsc::Receiver<(Instant, Reply)>, told: watch::Sender<i64>) {
+async fn run(client: Client, mut inbox: mpsc::Receiver<(Instant, Reply)>, published: watch::Sender<i64>) {
     let mut waiting = Vec::new();
     // A stock etcd has no such service; a linearizable Range returns the same information.
-    let mut ours = true;
-    while inbox.recv_many(&mut waiting, WAITING).await > 0 {
+    let mut is_trireme = true;
+    while inbox.recv_many(&mut waiting, MAX_WAITING).await > 0 {
         // Use the latest deadline. Each reader still times out at its own.
         let Some(deadline) = waiting.iter().map(|(deadline, _)| *deadline).max() else { continue };
-        let answer = ask(&client, &mut ours, deadline).await.map_err(|error| error.to_string());
-        if let Ok(revision) = &answer {
-            told.send_if_modified(|newest| {
+        let response = fetch(&client, &mut is_trireme, deadline).await.map_err(|error| error.to_string());
+        if let Ok(revision) = &response {
+            published.send_if_modified(|newest| {
                 let newer = *revision > *newest;
                 *newest = (*newest).max(*revision);
                 newer
             });
         }
         for (_, reply) in waiting.drain(..) {
-            let _ = reply.send(answer.clone());
+            let _ = reply.send(response.clone());
         }
     }
 }
 
-async fn ask(client: &Client, ours: &mut bool, deadline: Instant) -> Result<i64, Error> {
-    if *ours {
+async fn fetch(client: &Client, is_trireme: &mut bool, deadline: Instant) -> Result<i64, Error> {
+    if *is_trireme {
         let foreign = std::sync::atomic::AtomicBool::new(false);
-        let asked = client
+        let result = client
             .call(deadline, |mut member| {
                 let foreign = &foreign;
                 async move {
-                    let answer = member.store.read_index(ReadIndexRequest {}).await;
-                    if answer.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+                    let response = member.store.read_index(ReadIndexRequest {}).await;
+                    if response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
                         foreign.store(true, std::sync::atomic::Ordering::Relaxed);
                     }
-                    answer
+                    response
                 }
             })
             .await;
-        match asked {
-            Err(_) if foreign.into_inner() => *ours = false,
-            other => return other.map(|answered| answered.answer.revision),
+        match result {
+            Err(_) if foreign.into_inner() => *is_trireme = false,
+            other => return other.map(|responded| responded.response.revision),
         }
     }
     let key = Bytes::from_static(super::compactor::KEY.as_bytes());
     let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
-    client.range(request, deadline).await.map(|answer| client::revision(&answer))
+    client.range(request, deadline).await.map(|response| client::revision(&response))
 }

@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
         current: Option<Box<KeyValue>>,
     },
     /// The writer no longer holds the shard lease at the epoch it specified.
-    ClaimLost {
+    ShardLeaseLost {
         /// The lease's current revision; 0 if it was deleted.
         epoch: i64,
     },
@@ -74,24 +74,24 @@ impl Transaction {
     /// version in place, the write counts as successful.
     pub(crate) async fn run(&self, client: &Client, deadline: Instant) -> Result<Outcome, Error> {
         let request = self.request();
-        let answered = client
+        let responded = client
             .call(deadline, |mut member| {
                 let request = request.clone();
                 async move { member.kv.txn(request).await }
             })
             .await?;
-        let answer = answered.answer;
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        if answer.succeeded {
+        let reply = responded.response;
+        let revision = reply.header.as_ref().map_or(0, |header| header.revision);
+        if reply.succeeded {
             return Ok(Outcome::Written(revision));
         }
-        let mut found = answer.responses.into_iter().map(|response| match response.response {
+        let mut found = reply.responses.into_iter().map(|response| match response.response {
             Some(OpResponse::ResponseRange(mut range)) => range.kvs.pop(),
             _ => None,
         });
         let compared = self.compared().count();
         let current: Vec<Option<KeyValue>> = found.by_ref().take(compared).collect();
-        if answered.repeated {
+        if responded.repeated {
             if let Some(revision) = self.already_done(&current, revision) {
                 return Ok(Outcome::Written(revision));
             }
@@ -106,7 +106,7 @@ impl Transaction {
         if let Some(fence) = &self.fence {
             let epoch = found.next().flatten().map_or(0, |kv| kv.mod_revision);
             if epoch != fence.epoch {
-                return Ok(Outcome::ClaimLost { epoch });
+                return Ok(Outcome::ShardLeaseLost { epoch });
             }
         }
         for ((index, change), current) in self.compared().zip(current) {
@@ -162,7 +162,9 @@ impl Transaction {
             following = Some(later);
         }
         let Some(alike) = following.filter(|kv| kv.value == *wanted) else { return Ok(None) };
-        let cause = alike.cause.ok_or_else(|| Error::StoreTimeout("the write may be another's".to_owned()))?;
+        let cause = alike
+            .cause
+            .ok_or_else(|| Error::StoreTimeout("cannot determine whether the write was applied".to_owned()))?;
         Ok((cause == self.cause(change)).then_some(alike.mod_revision))
     }
 
@@ -223,13 +225,15 @@ fn read(key: &str) -> RequestOp {
 
 /// Reads a key at a revision.
 async fn read_at(client: &Client, key: Bytes, revision: i64, deadline: Instant) -> Result<Option<KeyValue>, Error> {
-    let asked = client.call(deadline, |mut member| {
+    let result = client.call(deadline, |mut member| {
         let request = RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
         async move { member.kv.range(request).await }
     });
-    match asked.await {
-        Ok(mut answered) => Ok(answered.answer.kvs.pop()),
-        Err(Error::Compacted) => Err(Error::StoreTimeout("what became of the write is compacted".to_owned())),
+    match result.await {
+        Ok(mut responded) => Ok(responded.response.kvs.pop()),
+        Err(Error::Compacted) => Err(Error::StoreTimeout(
+            "cannot determine whether the write was applied: its revision was compacted".to_owned(),
+        )),
         Err(error) => Err(error),
     }
 }
@@ -254,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_write_is_recognised() {
+    fn recognizes_a_write_whose_response_was_lost() {
         assert_eq!(Transaction::of(change(0, Some("x"))).already_done(&[kv("x", 7)], 9), Some(7));
         assert_eq!(Transaction::of(change(0, Some("x"))).already_done(&[kv("y", 7)], 9), None);
         assert_eq!(Transaction::of(change(5, Some("x"))).already_done(&[kv("x", 7)], 9), None);
@@ -262,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_create_that_others_changed_is_looked_at() {
+    fn inspects_a_lost_create_that_others_changed() {
         assert_eq!(Transaction::of(change(0, Some("x"))).created_before(&[kv("y", 7)]), kv("y", 7));
         assert_eq!(Transaction::of(change(0, Some("x"))).created_before(&[None]), None);
         assert_eq!(Transaction::of(change(5, Some("x"))).created_before(&[kv("y", 7)]), None);
@@ -281,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unanswered_update_is_found_below_later_ones() {
+    async fn finds_a_lost_update_in_the_history() {
         let history = [kv("old", 5), kv("x", 7), kv("y", 8), kv("z", 11)];
         let read = |_, at| std::future::ready(Ok(history.iter().flatten().rfind(|kv| kv.mod_revision <= at).cloned()));
         for (ours, time, written) in [("x", 1, Some(7)), ("x", 2, None), ("y", 1, None), ("other", 1, None)] {

@@ -15,7 +15,7 @@ use trireme_https::{Pace, Upgrade};
 use trireme_machinery::status::Status;
 
 use super::Subresources;
-use super::reverse_proxy::{ProxyTarget, Rest, pass, passed, query};
+use super::reverse_proxy::{ProxyTarget, Rest, forward_request, forwarded_headers, query};
 use crate::aggregation::{Server, identity_headers};
 use crate::contract::Context;
 use crate::rest::held;
@@ -26,35 +26,37 @@ impl Subresources {
         &self,
         server: &Server,
         context: &Context,
-        asked: &HttpRequest,
+        http_request: &HttpRequest,
         payload: Payload,
     ) -> HttpResponse {
         let rest: Rest = Rc::new(Cell::new(Some(payload)));
-        let passing = self.pass_to(server, context, asked, &rest);
-        let answered = if context.info.verb == "watch" || Upgrade::asked(asked).is_some() {
+        let passing = self.pass_to(server, context, http_request, &rest);
+        let responded = if context.info.verb == "watch" || Upgrade::asked(http_request).is_some() {
             passing.await
         } else {
             let late = || Status::timeout("request did not complete within the allotted timeout", 0);
             timeout_at(context.deadline, passing).await.unwrap_or_else(|_| Err(late()))
         };
-        let mut answered = answered.unwrap_or_else(|status| refused(&status));
-        if self.inner.keeps_redirects && answered.status().is_redirection() && answered.headers().contains_key(LOCATION)
+        let mut responded = responded.unwrap_or_else(|status| rejected(&status));
+        if self.inner.rejects_redirects
+            && responded.status().is_redirection()
+            && responded.headers().contains_key(LOCATION)
         {
-            answered = redirected();
+            responded = redirected();
         }
-        held(answered, rest)
+        held(responded, rest)
     }
 
     async fn pass_to(
         &self,
         server: &Server,
         context: &Context,
-        asked: &HttpRequest,
+        http_request: &HttpRequest,
         rest: &Rest,
     ) -> Result<HttpResponse, Status> {
         if let Some(list) = &server.discovery
             && context.info.verb == "get"
-            && asked.path().trim_end_matches('/') == server.path()
+            && http_request.path().trim_end_matches('/') == server.path()
         {
             return Ok(HttpResponse::Ok().json(list));
         }
@@ -66,18 +68,18 @@ impl Subresources {
             tracing::warn!(api_service = server.name, %error, "failed to resolve the aggregated API server");
             unavailable()
         })?;
-        let mut headers = passed(asked, |header| self.inner.authenticator.reads(header));
+        let mut headers = forwarded_headers(http_request, |header| self.inner.authenticator.reads(header));
         headers.extend(identity_headers(&context.user));
         headers.extend(own_headers(context));
-        let onward = ProxyTarget {
-            path: format!("{}{}", asked.path(), query(asked)),
+        let proxy_target = ProxyTarget {
+            path: format!("{}{}", http_request.path(), query(http_request)),
             authority: address.authority(),
             prefix: String::new(),
             headers,
             pace: Pace::default(),
         };
         let send = async |method, path: &str, headers, body| address.send(server, method, path, headers, body).await;
-        pass(onward, context, asked, rest, send).await
+        forward_request(proxy_target, context, http_request, rest, send).await
     }
 }
 
@@ -95,11 +97,11 @@ fn own_headers(context: &Context) -> HeaderMap {
 
 /// A client that followed an aggregated server's redirect would send its credentials to the target.
 fn redirected() -> HttpResponse {
-    let why = "the backend attempted to redirect this request, which is not permitted";
-    HttpResponse::BadGateway().content_type("text/plain; charset=utf-8").body(why)
+    let reason = "the backend attempted to redirect this request, which is not permitted";
+    HttpResponse::BadGateway().content_type("text/plain; charset=utf-8").body(reason)
 }
 
-fn refused(status: &Status) -> HttpResponse {
+fn rejected(status: &Status) -> HttpResponse {
     let code = StatusCode::from_u16(status.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = HttpResponse::build(code);
     response.insert_header(("X-Content-Type-Options", "nosniff"));

@@ -14,10 +14,15 @@ use trireme_machinery::{meta, names, time};
 use super::{Subresources, done, is_dry_run};
 use crate::contract::{Context, Request};
 use crate::input::decode;
-use crate::pipeline::{Answer, match_namespace, precondition_failed};
+use crate::pipeline::{ApiResponse, match_namespace, precondition_failed};
 
 impl Subresources {
-    pub(super) async fn bind(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<Answer, Status> {
+    pub(super) async fn bind(
+        &self,
+        context: &Context,
+        request: &Request,
+        kind: &Arc<Kind>,
+    ) -> Result<ApiResponse, Status> {
         let info = &request.info;
         let mut binding = decode::body(context, &self.inner.bodies.binding, request)?;
         match_namespace(&mut binding, &info.namespace)?;
@@ -34,7 +39,7 @@ impl Subresources {
         let mut change = |pod: &mut Value| {
             precondition(pod, &found.key, &uid, &version)?;
             assign(pod, &binding, context.now)
-                .map_err(|why| Status::conflict(&GroupResource::new("", "pods/binding"), &name, why))
+                .map_err(|reason| Status::conflict(&GroupResource::new("", "pods/binding"), &name, reason))
         };
         if is_dry_run(request) {
             let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &name).await?;
@@ -62,21 +67,21 @@ fn check(binding: &Value) -> Result<(), Status> {
     if name.is_empty() {
         errors.push(field::required(&at, ""));
     } else if errors.is_empty() {
-        errors.extend(names::is_dns1123_subdomain(name).into_iter().map(|why| field::invalid(&at, name, why)));
+        errors.extend(names::is_dns1123_subdomain(name).into_iter().map(|reason| field::invalid(&at, name, reason)));
     }
     if errors.is_empty() { Ok(()) } else { Err(Status::failure(500, Reason::Unknown, field::aggregate(&errors))) }
 }
 
 fn precondition(pod: &Value, key: &str, uid: &str, version: &str) -> Result<(), Status> {
-    let refuse = |what: &str, wanted: &str, found: &str| {
-        let why = precondition_failed(key, what, wanted, found);
-        Err(Status::conflict(&GroupResource::new("", "pods"), meta::name(pod), why))
+    let reject = |what: &str, wanted: &str, found: &str| {
+        let reason = precondition_failed(key, what, wanted, found);
+        Err(Status::conflict(&GroupResource::new("", "pods"), meta::name(pod), reason))
     };
     if !uid.is_empty() && uid != meta::uid(pod) {
-        return refuse("UID", uid, meta::uid(pod));
+        return reject("UID", uid, meta::uid(pod));
     }
     if !version.is_empty() && version != meta::resource_version(pod) {
-        return refuse("ResourceVersion", version, meta::resource_version(pod));
+        return reject("ResourceVersion", version, meta::resource_version(pod));
     }
     Ok(())
 }
@@ -145,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_target_reads_like_upstream() {
+    fn invalid_target_errors_match_upstream() {
         let error = check(&json!({"target": {"kind": "Frob", "name": ""}})).unwrap_err();
         let text = "[target.kind: Unsupported value: \"Frob\": supported values: \"Node\", \"<empty>\", target.name: Required value]";
         assert_eq!((error.code, error.message.as_str()), (500, text));

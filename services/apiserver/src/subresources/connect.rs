@@ -34,7 +34,7 @@ impl Connect for Subresources {
         // A namespaced permission must not give access to a node.
         let in_scope = info.namespace.is_empty() == (info.resource == "nodes");
         let own = info.group.is_empty() && info.version == "v1" && in_scope && (stream || proxy);
-        own || self.inner.aggregation.behind(&info.path).is_some()
+        own || self.inner.aggregation.server_for(&info.path).is_some()
     }
 
     fn connect(
@@ -45,7 +45,7 @@ impl Connect for Subresources {
     ) -> LocalBoxFuture<'static, HttpResponse> {
         let this = self.clone();
         Box::pin(async move {
-            if let Some(server) = this.inner.aggregation.behind(&context.info.path) {
+            if let Some(server) = this.inner.aggregation.server_for(&context.info.path) {
                 return this.aggregated(&server, &context, &http, payload).await;
             }
             if context.info.subresource == "proxy" {
@@ -53,7 +53,7 @@ impl Connect for Subresources {
             }
             match this.open(&context, &http, payload).await {
                 Ok(response) => response,
-                Err(status) => refused(&status),
+                Err(status) => rejected(&status),
             }
         })
     }
@@ -61,19 +61,24 @@ impl Connect for Subresources {
 
 impl Subresources {
     /// Opens the requested stream. Returns an error if it fails before the stream is established.
-    async fn open(&self, context: &Context, asked: &HttpRequest, payload: Payload) -> Result<HttpResponse, Status> {
+    async fn open(
+        &self,
+        context: &Context,
+        http_request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Status> {
         let info = &context.info;
         // A WebSocket request is a GET, but its effect is not a read.
         let create = Attributes { verb: "create", ..Attributes::of(info) };
         self.inner.authorizer.require(context, &create).await?;
-        let options = self.admit_stream(context, &with_query(context, asked)).await?;
+        let options = self.admit_stream(context, &with_query(context, http_request)).await?;
         let (node, path) = self.target(info, &options).await?;
-        let upgrade = Upgrade::asked(asked).ok_or_else(|| Status::bad_request("Upgrade request required"))?;
+        let upgrade = Upgrade::asked(http_request).ok_or_else(|| Status::bad_request("Upgrade request required"))?;
         let location = self.inner.kubelets.locate(&node).await?;
-        let mut headers = upgrade.headers_of(asked);
+        let mut headers = upgrade.headers_of(http_request);
         forget_token(&mut headers);
-        let answer = self.inner.kubelets.send(&location, upgrade.method(), &path, headers, empty(), true).await?;
-        follow(answer, payload, self.inner.kubelets.pace).await.map_err(|why| Status::internal(why.to_string()))
+        let response = self.inner.kubelets.send(&location, upgrade.method(), &path, headers, empty(), true).await?;
+        follow(response, payload, self.inner.kubelets.pace).await.map_err(|reason| Status::internal(reason.to_string()))
     }
 
     /// Returns the node for a stream with these options, and the path on its kubelet.
@@ -107,8 +112,8 @@ impl Subresources {
 }
 
 /// Builds a pipeline request with this request's attributes and query.
-pub(super) fn with_query(context: &Context, asked: &HttpRequest) -> Request {
-    let query = url::form_urlencoded::parse(asked.query_string().as_bytes()).into_owned().collect();
+pub(super) fn with_query(context: &Context, http_request: &HttpRequest) -> Request {
+    let query = url::form_urlencoded::parse(http_request.query_string().as_bytes()).into_owned().collect();
     Request { info: context.info.clone(), query, ..Request::default() }
 }
 
@@ -128,7 +133,7 @@ fn check(subresource: &str, query: &[(&str, &str)]) -> Result<(), Status> {
 }
 
 /// The error response for a stream that was never established.
-pub(super) fn refused(status: &Status) -> HttpResponse {
+pub(super) fn rejected(status: &Status) -> HttpResponse {
     let code = StatusCode::from_u16(status.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     HttpResponse::build(code).json(status)
 }
@@ -138,13 +143,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_carries_something() {
-        let told = |query: &[(&str, &str)]| check("exec", query).unwrap_err().message;
+    fn requires_at_least_one_stream() {
+        let reported = |query: &[(&str, &str)]| check("exec", query).unwrap_err().message;
         let nothing = "you must specify at least 1 of stdin, stdout, stderr";
-        assert_eq!(told(&[("command", "a")]), nothing);
-        assert_eq!(told(&[("error", "1"), ("tty", "1"), ("command", "a")]), nothing);
+        assert_eq!(reported(&[("command", "a")]), nothing);
+        assert_eq!(reported(&[("error", "1"), ("tty", "1"), ("command", "a")]), nothing);
         assert!(check("exec", &[("error", "1"), ("command", "a")]).is_ok());
-        assert!(told(&[("output", "1")]).contains("at least one command"));
+        assert!(reported(&[("output", "1")]).contains("at least one command"));
         assert!(check("attach", &[("input", "1")]).is_ok());
         assert!(check("portforward", &[]).is_ok());
     }

@@ -15,18 +15,23 @@ use super::{Subresources, done};
 use crate::contract::{Context, Request};
 use crate::input::decode;
 use crate::input::delete_options::{DeleteOptions, UNSAFE};
-use crate::pipeline::{Answer, check_preconditions, match_namespace};
+use crate::pipeline::{ApiResponse, check_preconditions, match_namespace};
 
 /// How many times a conflicting write is attempted.
-const TRIES: usize = 20;
+const MAX_ATTEMPTS: usize = 20;
 /// The maximum number of pending evictions in a budget.
-const MOST_DISRUPTED: usize = 2000;
+const MAX_DISRUPTED: usize = 2000;
 /// The condition of a budget that allows disruptions.
 const ALLOWED: &str = "DisruptionAllowed";
-const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
+const BUDGET_VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
 impl Subresources {
-    pub(super) async fn evict(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<Answer, Status> {
+    pub(super) async fn evict(
+        &self,
+        context: &Context,
+        request: &Request,
+        kind: &Arc<Kind>,
+    ) -> Result<ApiResponse, Status> {
         let info = &request.info;
         let mut eviction = decode::body(context, &self.inner.bodies.eviction, request)?;
         match_namespace(&mut eviction, &info.namespace)?;
@@ -46,16 +51,16 @@ impl Subresources {
         let dry_run = DeleteOptions::from_value(&options)?.dry_run;
         let (pinned, wanted) = (is_pinned(&options), preconditions(&options));
         let mut lost = None;
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &info.name).await?;
             let value = pod.value();
             // A Pod that fails the preconditions must not consume its budget.
             check_preconditions(&self.inner.pods, &value, &wanted)?;
             let mut options = options.clone();
             let unguarded = is_unguarded(&value);
-            let budget = if unguarded { None } else { self.spend(context, &value, dry_run).await? };
+            let budget = if unguarded { None } else { self.consume_budget(context, &value, dry_run).await? };
             // The Pod could become ready, and so count for its budget, before the deletion. A terminated Pod cannot.
-            if !pinned && (budget.is_some() || (unguarded && !is_over(&value))) {
+            if !pinned && (budget.is_some() || (unguarded && !is_terminated(&value))) {
                 options["preconditions"]["resourceVersion"] = json!(pod.revision.to_string());
             }
             match (self.delete_evicted(context, &info.namespace, &info.name, options, dry_run).await, budget) {
@@ -71,7 +76,7 @@ impl Subresources {
 
     /// Consumes one disruption from the Pod's budget. Returns the budget's name if the Pod may be evicted without
     /// consuming one, provided it stays unready.
-    async fn spend(&self, context: &Context, pod: &Value, dry_run: bool) -> Result<Option<String>, Status> {
+    async fn consume_budget(&self, context: &Context, pod: &Value, dry_run: bool) -> Result<Option<String>, Status> {
         let namespace = meta::namespace(pod);
         // Bypass the cache: a budget must protect Pods from the moment it is created.
         let budgets = self.inner.objects.list(&self.inner.budgets, namespace).await?;
@@ -134,14 +139,14 @@ impl Subresources {
 /// The options of the deletion: the Eviction's, with the request's dry run.
 fn delete_options(eviction: &Value, request: &Request) -> Result<Value, Status> {
     let mut options = Value::Object(eviction["deleteOptions"].as_object().cloned().unwrap_or_default());
-    let asked: Vec<_> = request.params("dryRun").collect();
+    let requested: Vec<_> = request.params("dryRun").collect();
     let own: Vec<_> = tree::items(&eviction["deleteOptions"]["dryRun"]).filter_map(Value::as_str).collect();
     if own.is_empty() {
-        options["dryRun"] = json!(asked);
-    } else if !asked.is_empty() && asked != own {
-        let (asked, own) = (asked.join(" "), own.join(" "));
-        let why = format!("Non-matching dry-run options in request and content: [{asked}] and [{own}]");
-        return Err(Status::failure(500, Reason::Unknown, why));
+        options["dryRun"] = json!(requested);
+    } else if !requested.is_empty() && requested != own {
+        let (requested, own) = (requested.join(" "), own.join(" "));
+        let reason = format!("Non-matching dry-run options in request and content: [{requested}] and [{own}]");
+        return Err(Status::failure(500, Reason::Unknown, reason));
     }
     Ok(options)
 }
@@ -177,13 +182,13 @@ fn preconditions(options: &Value) -> DeleteOptions {
     DeleteOptions { uid: wanted("uid"), resource_version: wanted("resourceVersion"), ..DeleteOptions::default() }
 }
 
-fn is_over(pod: &Value) -> bool {
+fn is_terminated(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) || meta::is_deleting(pod)
 }
 
 /// Whether the Pod does not count for a budget: it has terminated, is being deleted, or never ran.
 fn is_unguarded(pod: &Value) -> bool {
-    is_over(pod) || pod["status"]["phase"] == "Pending"
+    is_terminated(pod) || pod["status"]["phase"] == "Pending"
 }
 
 fn selects(budget: &Value, pod: &Value) -> bool {
@@ -197,7 +202,7 @@ fn selects(budget: &Value, pod: &Value) -> bool {
 
 fn too_many(budget: &str) -> Status {
     let message = format!("The disruption budget {budget} is still being processed by the server.");
-    Status::too_many_requests(REFUSED, 10).with_cause(cause::DISRUPTION_BUDGET, message, "")
+    Status::too_many_requests(BUDGET_VIOLATION, 10).with_cause(cause::DISRUPTION_BUDGET, message, "")
 }
 
 fn check(budget: &Value) -> Result<(), Status> {
@@ -208,14 +213,14 @@ fn check(budget: &Value) -> Result<(), Status> {
         return Err(too_many(name));
     }
     let resource = GroupResource::new("policy", "poddisruptionbudget");
-    let forbid = |why: &str, text: String| {
-        Err(Status::forbidden(&resource, name, why).with_cause(cause::DISRUPTION_BUDGET, text, ""))
+    let forbid = |error: &str, text: String| {
+        Err(Status::forbidden(&resource, name, error).with_cause(cause::DISRUPTION_BUDGET, text, ""))
     };
     if count("disruptionsAllowed") < 0 {
-        let why = "pdb disruptions allowed is negative";
-        return forbid(why, format!("The disruption budget {name} does not allow evicting pods currently: {why}"));
+        let error = "pdb disruptions allowed is negative";
+        return forbid(error, format!("The disruption budget {name} does not allow evicting pods currently: {error}"));
     }
-    if status["disruptedPods"].as_object().is_some_and(|pods| pods.len() > MOST_DISRUPTED) {
+    if status["disruptedPods"].as_object().is_some_and(|pods| pods.len() > MAX_DISRUPTED) {
         return forbid(
             "DisruptedPods map too big - too many evictions not confirmed by PDB controller",
             format!(
@@ -232,17 +237,17 @@ fn check(budget: &Value) -> Result<(), Status> {
     let text = |field: &str| condition.and_then(|c| c[field].as_str()).unwrap_or_default();
     let (current, desired) = (count("currentHealthy"), count("desiredHealthy"));
     let message = if !text("message").is_empty() && text("reason") == "SyncFailed" {
-        let why = text("message");
-        format!("The disruption budget {name} does not allow evicting pods currently because it failed sync: {why}")
+        let error = text("message");
+        format!("The disruption budget {name} does not allow evicting pods currently because it failed sync: {error}")
     } else if current <= desired {
         format!("The disruption budget {name} needs {desired} healthy pods and has {current} currently")
     } else if !text("message").is_empty() {
-        let (reason, why) = (text("reason"), text("message"));
-        format!("The disruption budget {name} does not allow evicting pods currently ({reason}): {why}")
+        let (reason, error) = (text("reason"), text("message"));
+        format!("The disruption budget {name} does not allow evicting pods currently ({reason}): {error}")
     } else {
         format!("The disruption budget {name} does not allow evicting pods currently")
     };
-    Err(Status::too_many_requests(REFUSED, 0).with_cause(cause::DISRUPTION_BUDGET, message, ""))
+    Err(Status::too_many_requests(BUDGET_VIOLATION, 0).with_cause(cause::DISRUPTION_BUDGET, message, ""))
 }
 
 #[cfg(test)]
@@ -250,14 +255,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spent_budget_refuses_with_429() {
+    fn exhausted_budget_returns_429() {
         let budget = json!({
             "metadata": {"name": "b", "generation": 1},
             "status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 1, "desiredHealthy": 1},
         });
-        let refused = check(&budget).unwrap_err();
-        assert_eq!((refused.code, refused.message.as_str()), (429, REFUSED));
-        let details = refused.details.unwrap();
+        let rejected = check(&budget).unwrap_err();
+        assert_eq!((rejected.code, rejected.message.as_str()), (429, BUDGET_VIOLATION));
+        let details = rejected.details.unwrap();
         assert_eq!(details.causes[0].message, "The disruption budget b needs 1 healthy pods and has 1 currently");
     }
 

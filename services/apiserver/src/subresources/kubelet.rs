@@ -26,11 +26,11 @@ pub(crate) struct Kubelets {
     /// For requests that skip verification.
     unverified: Arc<ClientConfig>,
     /// For servers other than kubelets: no verification, and no client certificate.
-    strangers: Arc<ClientConfig>,
+    third_party_tls: Arc<ClientConfig>,
     address_types: Vec<String>,
     /// The default kubelet port.
     port: u16,
-    patience: Duration,
+    connect_timeout: Duration,
     /// The bandwidth limit of all upgraded connections.
     pub(super) pace: Pace,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Location {
     /// Whether the address comes from an API object, and so must not be a loopback or link-local address.
     pub(crate) foreign: bool,
     /// Whether it is an arbitrary server rather than a kubelet.
-    pub(crate) stranger: bool,
+    pub(crate) is_third_party: bool,
 }
 
 impl Location {
@@ -78,10 +78,10 @@ impl Kubelets {
             nodes: required_kinds::kind(registry, "", "nodes")?,
             tls,
             unverified,
-            strangers: tls::insecure_client_config(None, &["http/1.1"]).map_err(Error::Kubelets)?,
+            third_party_tls: tls::insecure_client_config(None, &["http/1.1"]).map_err(Error::Kubelets)?,
             address_types: config.kubelet_preferred_address_types.clone(),
             port: config.kubelet_port,
-            patience: config.kubelet_timeout,
+            connect_timeout: config.kubelet_timeout,
             pace: Pace(config.listeners.max_connection_bytes_per_sec),
         })
     }
@@ -102,7 +102,7 @@ impl Kubelets {
         };
         let port = value.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
         let port = port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0).unwrap_or(self.port);
-        Ok(Location { host: host.to_owned(), port, tls: true, foreign: false, stranger: false })
+        Ok(Location { host: host.to_owned(), port, tls: true, foreign: false, is_third_party: false })
     }
 
     /// Sends one request on a dedicated connection, which closes with the response body (or continues after an
@@ -118,12 +118,12 @@ impl Kubelets {
     ) -> Result<Response<Incoming>, Status> {
         let Location { host, port, foreign, .. } = location;
         let config = match verify {
-            _ if location.stranger => &self.strangers,
+            _ if location.is_third_party => &self.third_party_tls,
             true => &self.tls,
             false => &self.unverified,
         };
         let tls = location.tls.then(|| (host.as_str(), config.clone()));
-        let place = Endpoint { host, port: *port, foreign: *foreign, patience: self.patience, tls };
-        place.send(method, path_and_query, headers, body).await
+        let endpoint = Endpoint { host, port: *port, foreign: *foreign, connect_timeout: self.connect_timeout, tls };
+        endpoint.send(method, path_and_query, headers, body).await
     }
 }

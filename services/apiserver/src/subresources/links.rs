@@ -44,9 +44,9 @@ const LINKS: [(&str, &[&str]); 25] = [
 /// Elements whose content is raw text, even if it looks like markup.
 const TEXT: [&str; 8] = ["iframe", "noembed", "noframes", "script", "style", "textarea", "title", "xmp"];
 /// An unterminated tag longer than this is not treated as a tag.
-const LONGEST: usize = 64 << 10;
+const MAX_TAG_BYTES: usize = 64 << 10;
 /// How much of a compressed page is decompressed at once. It may expand a thousandfold.
-const PACKED: usize = 1 << 10;
+const COMPRESSED_CHUNK: usize = 1 << 10;
 
 /// Rewrites a link to go through the proxy, or returns `None` to leave it unchanged.
 pub(super) type Change = Box<dyn Fn(&str) -> Option<String>>;
@@ -104,9 +104,9 @@ impl Page {
     ) -> impl Stream<Item = std::io::Result<Bytes>> {
         try_stream! {
             let mut pieces = std::pin::pin!(pieces);
-            let most = if matches!(self.coding, Coding::Plain) { LONGEST } else { PACKED };
+            let max = if matches!(self.coding, Coding::Plain) { MAX_TAG_BYTES } else { COMPRESSED_CHUNK };
             while let Some(piece) = pieces.try_next().await? {
-                for part in piece.chunks(most) {
+                for part in piece.chunks(max) {
                     let changed = self.take(part)?;
                     yield changed;
                     // Yield, so that a slow page does not block other tasks.
@@ -170,12 +170,12 @@ impl Page {
                 },
                 None => match rest.iter().position(|byte| *byte == b'<') {
                     None => rest.len(),
-                    Some(0) => match self.markup(&rest[..rest.len().min(LONGEST)], &mut out) {
+                    Some(0) => match self.markup(&rest[..rest.len().min(MAX_TAG_BYTES)], &mut out) {
                         Some(length) => {
                             rest = &rest[length..];
                             continue;
                         }
-                        None if rest.len() > LONGEST => LONGEST,
+                        None if rest.len() > MAX_TAG_BYTES => MAX_TAG_BYTES,
                         None => 0,
                     },
                     Some(text) => text,
@@ -317,7 +317,7 @@ mod tests {
     /// Based on upstream's `TestProxyTransport`.
     #[test]
     fn links_lead_through_the_proxy() {
-        for (page, told) in [
+        for (page, reported) in [
             (
                 r#"<pre><a href="kubelet.log">k</a><a href="/google.log/">g</a></pre>"#,
                 r#"<pre><a href="kubelet.log">k</a><a href="/proxy/google.log/">g</a></pre>"#,
@@ -338,7 +338,7 @@ mod tests {
             ),
             (r#"<a href="/never"#, r#"<a href="/never"#),
         ] {
-            assert_eq!(changed(page), told);
+            assert_eq!(changed(page), reported);
         }
     }
 
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_ends_takes_no_longer_for_that() {
+    fn unterminated_markup_does_not_slow_rewriting() {
         // A million unterminated tags.
         let page = "<a ".repeat(1 << 20);
         let mut through = Page::new("", change()).unwrap();
@@ -367,12 +367,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_packed_page_is_unpacked_little_by_little() {
+    async fn decompresses_incrementally() {
         const LENGTH: usize = 8 << 20;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&vec![b'a'; LENGTH]).unwrap();
         let packed = Bytes::from(encoder.finish().unwrap());
-        let parts = packed.len().div_ceil(PACKED);
+        let parts = packed.len().div_ceil(COMPRESSED_CHUNK);
         assert!(parts > 4);
         let through = Page::new("gzip", change()).unwrap().pass(futures::stream::iter([Ok(packed)]));
         let pieces: Vec<Bytes> = through.try_collect().await.unwrap();

@@ -11,19 +11,19 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
 use super::Subresources;
-use crate::contract::{Body, RawAnswer, Request};
+use crate::contract::{Body, RawResponse, Request};
 use crate::input::options::flag;
 use crate::outbound::dial::empty;
-use crate::pipeline::Answer;
+use crate::pipeline::ApiResponse;
 
 /// Parameters that are forwarded to the kubelet unchanged.
 const FORWARDED: [&str; 8] =
     ["follow", "previous", "timestamps", "sinceSeconds", "sinceTime", "tailLines", "limitBytes", "stream"];
 /// The maximum bytes read of an error response, as in upstream. A node cannot be trusted to end its response.
-const REFUSAL: usize = 50_000;
+const MAX_ERROR_BYTES: usize = 50_000;
 
 impl Subresources {
-    pub(super) async fn logs(&self, request: &Request) -> Result<Answer, Status> {
+    pub(super) async fn logs(&self, request: &Request) -> Result<ApiResponse, Status> {
         check(request)?;
         let info = &request.info;
         let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &info.name).await?.value();
@@ -31,7 +31,7 @@ impl Subresources {
         let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
         if node.is_empty() {
             // An unscheduled Pod has no logs, which is not an error.
-            return Ok(Answer::Raw(RawAnswer {
+            return Ok(ApiResponse::Raw(RawResponse {
                 code: 204,
                 content_type: String::new(),
                 headers: Vec::new(),
@@ -41,13 +41,14 @@ impl Subresources {
         let location = self.inner.kubelets.locate(node).await?;
         let path = format!("/containerLogs/{}/{}/{container}?{}", info.namespace, info.name, forwarded(request));
         let verify = !flag(request, "insecureSkipTLSVerifyBackend").unwrap_or(false);
-        let answer = self.inner.kubelets.send(&location, Method::GET, &path, HeaderMap::new(), empty(), verify).await?;
-        let code = answer.status().as_u16();
+        let response =
+            self.inner.kubelets.send(&location, Method::GET, &path, HeaderMap::new(), empty(), verify).await?;
+        let code = response.status().as_u16();
         if !(200..=206).contains(&code) {
-            let text = beginning(answer.into_body()).await;
-            return Err(refused(code, &String::from_utf8_lossy(&text), &info.name));
+            let text = read_error_body(response.into_body()).await;
+            return Err(rejected(code, &String::from_utf8_lossy(&text), &info.name));
         }
-        let stream = BodyStream::new(answer.into_body())
+        let stream = BodyStream::new(response.into_body())
             .try_filter_map(|frame| async { Ok(frame.into_data().ok()) })
             .map(|chunk| chunk.map_err(std::io::Error::other));
         Ok(text(Body::Stream(Box::pin(stream))))
@@ -59,26 +60,26 @@ fn forwarded(request: &Request) -> String {
     url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }
 
-fn text(body: Body) -> Answer {
-    Answer::Raw(RawAnswer { code: 200, content_type: "text/plain".to_owned(), headers: Vec::new(), body })
+fn text(body: Body) -> ApiResponse {
+    ApiResponse::Raw(RawResponse { code: 200, content_type: "text/plain".to_owned(), headers: Vec::new(), body })
 }
 
 /// Reads a body up to the limit for error responses.
-async fn beginning(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Vec<u8> {
+async fn read_error_body(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Vec<u8> {
     let mut text = Vec::new();
-    while text.len() < REFUSAL
+    while text.len() < MAX_ERROR_BYTES
         && let Some(Ok(frame)) = body.frame().await
     {
         if let Ok(data) = frame.into_data() {
             text.extend_from_slice(&data);
         }
     }
-    text.truncate(REFUSAL);
+    text.truncate(MAX_ERROR_BYTES);
     text
 }
 
 /// Converts a kubelet's error response to a Status.
-fn refused(code: u16, body: &str, pod: &str) -> Status {
+fn rejected(code: u16, body: &str, pod: &str) -> Status {
     let body = body.trim_end();
     match code {
         500 => Status::internal(body),
@@ -92,13 +93,13 @@ fn check(request: &Request) -> Result<(), Status> {
     let number = |name: &str| -> Result<Option<i64>, Status> {
         let Some(text) = request.param(name) else { return Ok(None) };
         let wrong = || {
-            let why = trireme_machinery::go::quote(text);
-            Status::bad_request(format!("strconv.ParseInt: parsing {why}: invalid syntax"))
+            let reason = trireme_machinery::go::quote(text);
+            Status::bad_request(format!("strconv.ParseInt: parsing {reason}: invalid syntax"))
         };
         text.parse().map(Some).map_err(|_| wrong())
     };
-    let mut at_least = |name: &str, least: i64, detail: &str| -> Result<(), Status> {
-        if let Some(value) = number(name)?.filter(|value| *value < least) {
+    let mut at_least = |name: &str, min: i64, detail: &str| -> Result<(), Status> {
+        if let Some(value) = number(name)?.filter(|value| *value < min) {
             errors.push(field::invalid(&Path::new(name), &value, detail));
         }
         Ok(())
@@ -119,17 +120,17 @@ fn check(request: &Request) -> Result<(), Status> {
 }
 
 /// Returns the requested container, or else the Pod's only one.
-pub(super) fn container(pod: &Value, asked: &str, name: &str) -> Result<String, Status> {
+pub(super) fn container(pod: &Value, requested: &str, name: &str) -> Result<String, Status> {
     let names = |list: &str| -> Vec<&str> {
         let containers = pod["spec"][list].as_array().into_iter().flatten();
         containers.filter_map(|container| container["name"].as_str()).collect()
     };
     let (containers, init, ephemeral) = (names("containers"), names("initContainers"), names("ephemeralContainers"));
-    if !asked.is_empty() {
-        if containers.contains(&asked) || init.contains(&asked) || ephemeral.contains(&asked) {
-            return Ok(asked.to_owned());
+    if !requested.is_empty() {
+        if containers.contains(&requested) || init.contains(&requested) || ephemeral.contains(&requested) {
+            return Ok(requested.to_owned());
         }
-        return Err(Status::bad_request(format!("container {asked} is not valid for pod {name}")));
+        return Err(Status::bad_request(format!("container {requested} is not valid for pod {name}")));
     }
     match containers.as_slice() {
         [only] => Ok((*only).to_owned()),
@@ -153,7 +154,7 @@ mod tests {
     use crate::outbound::dial::full;
 
     #[test]
-    fn the_container_must_be_clear() {
+    fn container_must_be_unambiguous() {
         let one = json!({"spec": {"containers": [{"name": "a"}]}});
         assert_eq!(container(&one, "", "p").unwrap(), "a");
         let two = json!({"spec": {"containers": [{"name": "a"}, {"name": "b"}], "initContainers": [{"name": "i"}]}});
@@ -164,10 +165,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_without_end_has_an_end() {
+    async fn endless_error_body_is_truncated() {
         let piece = || Ok::<_, std::io::Error>(Frame::data(Bytes::from_static(&[b'x'; 999])));
         let endless = futures::stream::repeat_with(piece);
-        assert_eq!(beginning(StreamBody::new(endless)).await.len(), REFUSAL);
-        assert_eq!(beginning(full(Bytes::from_static(b"no"))).await, b"no");
+        assert_eq!(read_error_body(StreamBody::new(endless)).await.len(), MAX_ERROR_BYTES);
+        assert_eq!(read_error_body(full(Bytes::from_static(b"no"))).await, b"no");
     }
 }

@@ -33,9 +33,11 @@ use crate::contract::{Context, Objects, Request};
 use crate::error::Error;
 use crate::input::bodies::Bodies;
 use crate::input::decode;
-use crate::pipeline::{Answer, Handler, ObjectAnswer, ObjectBody, dedup_owners, match_namespace, track_answered};
+use crate::pipeline::{
+    ApiResponse, Handler, ObjectBody, ObjectResponse, dedup_owners, match_namespace, track_unstored,
+};
 use crate::required_kinds;
-use crate::tokens::issue::Terms;
+use crate::tokens::issue::IssuerSettings;
 use crate::tokens::{Issuer, flags};
 use kubelet::Kubelets;
 
@@ -57,7 +59,7 @@ struct Inner {
     bodies: Bodies,
     aggregation: Aggregation,
     /// Whether redirects from aggregated servers are withheld from clients.
-    keeps_redirects: bool,
+    rejects_redirects: bool,
     pods: Arc<Kind>,
     budgets: Arc<Kind>,
 }
@@ -86,14 +88,14 @@ impl Subresources {
         let issuer = match flags::signing_key(config)? {
             None => None,
             Some(key) => {
-                let terms = Terms {
+                let settings = IssuerSettings {
                     key,
                     issuer: config.service_account_issuer.first().cloned().unwrap_or_default(),
                     audiences: flags::audiences(config),
-                    longest: config.service_account_max_token_expiration,
+                    max_lifetime: config.service_account_max_token_expiration,
                     extend: config.service_account_extend_token_expiration,
                 };
-                Some(Issuer::new(objects.clone(), &registry, terms).ok_or_else(|| missing("serviceaccounts"))?)
+                Some(Issuer::new(objects.clone(), &registry, settings).ok_or_else(|| missing("serviceaccounts"))?)
             }
         };
         let inner = Inner {
@@ -109,12 +111,12 @@ impl Subresources {
             issuer,
             chain,
             aggregation,
-            keeps_redirects: config.aggregator_reject_forwarding_redirect,
+            rejects_redirects: config.aggregator_reject_forwarding_redirect,
         };
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    async fn answer(&self, context: &Context, request: &Request) -> Option<Result<Answer, Status>> {
+    async fn respond(&self, context: &Context, request: &Request) -> Option<Result<ApiResponse, Status>> {
         let info = &request.info;
         let kind = self.inner.cache.kinds().by_resource(&info.group, &info.version, &info.resource)?;
         let key = (info.group.as_str(), info.resource.as_str(), info.subresource.as_str(), info.verb.as_str());
@@ -125,29 +127,29 @@ impl Subresources {
             ("", "pods", "eviction", "create") => self.evict(context, request, &kind).await,
             ("", "pods", "log", "get") => self.logs(request).await,
             ("", "serviceaccounts", "token", "create") => self.token(context, request, &kind).await,
-            (_, _, "", "create") if kind.storage.is_empty() && Reviews::know(&kind.kind) => {
+            (_, _, "", "create") if kind.storage.is_empty() && Reviews::is_review(&kind.kind) => {
                 self.review(context, request, &kind).await
             }
             _ => return None,
         })
     }
 
-    async fn review(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<Answer, Status> {
+    async fn review(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<ApiResponse, Status> {
         let namespace = &request.info.namespace;
         let mut review = decode::body(context, kind, request)?;
         match_namespace(&mut review, namespace)?;
         dedup_owners(context, &mut review, false);
         // The caller owns the fields it submitted. The result has no manager.
-        track_answered(context, kind, &mut review, request).await?;
+        track_unstored(context, kind, &mut review, request).await?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut review).await?;
         dedup_owners(context, &mut review, true);
         Reviews::check(&kind.kind, namespace, &review)?;
         admission.validate(&mut review).await?;
-        Ok(created(kind, self.inner.reviews.answer(context, &kind.kind, review).await))
+        Ok(created(kind, self.inner.reviews.evaluate(context, &kind.kind, review).await))
     }
 
-    async fn token(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<Answer, Status> {
+    async fn token(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<ApiResponse, Status> {
         let issuer = self.inner.issuer.as_ref().ok_or_else(Status::unknown_resource)?;
         let body_kind = &self.inner.bodies.token_request;
         let mut body = decode::body(context, body_kind, request)?;
@@ -162,12 +164,12 @@ impl Subresources {
 
 #[async_trait]
 impl Handler for Subresources {
-    async fn handle(&self, context: &Context, request: &Request) -> Option<Result<Answer, Status>> {
-        self.answer(context, request).await
+    async fn handle(&self, context: &Context, request: &Request) -> Option<Result<ApiResponse, Status>> {
+        self.respond(context, request).await
     }
 
-    fn is_elsewhere(&self, path: &str) -> bool {
-        self.inner.aggregation.behind(path).is_some()
+    fn is_aggregated(&self, path: &str) -> bool {
+        self.inner.aggregation.server_for(path).is_some()
     }
 }
 
@@ -176,13 +178,13 @@ fn is_dry_run(request: &Request) -> bool {
     request.params("dryRun").any(|value| value == "All")
 }
 
-fn created(kind: &Arc<Kind>, object: Value) -> Answer {
-    Answer::Object(ObjectAnswer { code: 201, kind: Some(kind.clone()), object: ObjectBody::Value(object) })
+fn created(kind: &Arc<Kind>, object: Value) -> ApiResponse {
+    ApiResponse::Object(ObjectResponse { code: 201, kind: Some(kind.clone()), object: ObjectBody::Value(object) })
 }
 
 /// `Status: Success` with 201, the response to an action that stores no object.
-fn done() -> Answer {
+fn done() -> ApiResponse {
     let mut status = Status::success(None);
     status.code = 201;
-    Answer::Status(Box::new(status))
+    ApiResponse::Status(Box::new(status))
 }

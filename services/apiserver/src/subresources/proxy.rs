@@ -17,9 +17,9 @@ use trireme_machinery::status::Status;
 use trireme_machinery::tree;
 
 use super::Subresources;
-use super::connect::{refused, with_query};
+use super::connect::{rejected, with_query};
 use super::kubelet::{Kubelets, Location};
-use super::reverse_proxy::{ProxyTarget, Rest, pass, passed, query};
+use super::reverse_proxy::{ProxyTarget, Rest, forward_request, forwarded_headers, query};
 use crate::contract::{Context, RequestInfo};
 use crate::outbound::dial::is_global_unicast;
 use crate::outbound::service::ready;
@@ -43,21 +43,21 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
 
 impl Subresources {
     /// Serves a proxy request.
-    pub(super) async fn proxy(&self, context: &Context, asked: &HttpRequest, payload: Payload) -> HttpResponse {
+    pub(super) async fn proxy(&self, context: &Context, http_request: &HttpRequest, payload: Payload) -> HttpResponse {
         let rest: Rest = Rc::new(Cell::new(Some(payload)));
-        let located = match self.admit_stream(context, &with_query(context, asked)).await {
+        let located = match self.admit_stream(context, &with_query(context, http_request)).await {
             Ok(options) => self.backend(&context.info).await.map(|location| (location, options)),
             Err(status) => Err(status),
         };
-        let answered = match located {
+        let responded = match located {
             Ok((location, options)) => {
                 let reads = |header: &str| self.inner.authenticator.reads(header);
-                let behind = tree::text(&options, &["path"]);
-                forward(&self.inner.kubelets, &location, behind, context, asked, &rest, reads).await
+                let subpath = tree::text(&options, &["path"]);
+                forward(&self.inner.kubelets, &location, subpath, context, http_request, &rest, reads).await
             }
             Err(status) => Err(status),
         };
-        held(answered.unwrap_or_else(|status| refused(&status)), rest)
+        held(responded.unwrap_or_else(|status| rejected(&status)), rest)
     }
 
     async fn backend(&self, info: &RequestInfo) -> Result<Location, Status> {
@@ -72,7 +72,7 @@ impl Subresources {
                         .map_err(|_| Status::bad_request(format!("invalid node request {}", quote(&info.name))))?;
                     // The kubelet's own port is the kubelet, whatever the scheme. Any other port is a different server.
                     if port != location.port {
-                        location = Location { port, tls: scheme == "https", stranger: true, ..location };
+                        location = Location { port, tls: scheme == "https", is_third_party: true, ..location };
                     }
                 }
                 Ok(location)
@@ -92,7 +92,13 @@ impl Subresources {
                     }
                 };
                 let port = port.unwrap_or(if scheme == "https" { 443 } else { 80 });
-                Ok(Location { host: host.to_owned(), port, tls: scheme == "https", foreign: true, stranger: true })
+                Ok(Location {
+                    host: host.to_owned(),
+                    port,
+                    tls: scheme == "https",
+                    foreign: true,
+                    is_third_party: true,
+                })
             }
             _ => self.service(&info.namespace, scheme, name, port).await,
         }
@@ -100,7 +106,7 @@ impl Subresources {
 
     /// Returns an endpoint's address if it refers to a Pod in this namespace that has that address. An EndpointSlice
     /// alone is not trusted as a proxy target.
-    fn pod_behind(&self, namespace: &str, endpoint: &Value) -> Option<String> {
+    fn pod_of_endpoint(&self, namespace: &str, endpoint: &Value) -> Option<String> {
         let address = endpoint["addresses"][0].as_str()?;
         let target = &endpoint["targetRef"];
         if target["namespace"] != namespace {
@@ -121,8 +127,8 @@ impl Subresources {
                 let service = self.inner.objects.get(&services, namespace, name).await?.value();
                 let ports = service["spec"]["ports"].as_array().into_iter().flatten();
                 let Some(found) = ports.into_iter().find(|port| port["port"].as_i64() == Some(number)) else {
-                    let why = format!("no service port {number} found for service {}", quote(name));
-                    return Err(Status::service_unavailable(why));
+                    let reason = format!("no service port {number} found for service {}", quote(name));
+                    return Err(Status::service_unavailable(reason));
                 };
                 found["name"].as_str().unwrap_or_default().to_owned()
             }
@@ -131,9 +137,9 @@ impl Subresources {
         for slice in self.inner.objects.reader().slices(namespace, name) {
             let slice = slice.value();
             let mut ready = ready(&slice, &port_name);
-            let found = ready.find_map(|(endpoint, port)| Some((self.pod_behind(namespace, endpoint)?, port)));
+            let found = ready.find_map(|(endpoint, port)| Some((self.pod_of_endpoint(namespace, endpoint)?, port)));
             if let Some((host, port)) = found {
-                return Ok(Location { host, port, tls: scheme == "https", foreign: true, stranger: true });
+                return Ok(Location { host, port, tls: scheme == "https", foreign: true, is_third_party: true });
             }
         }
         let resource = GroupResource::new("", "services");
@@ -142,42 +148,42 @@ impl Subresources {
     }
 }
 
-/// Forwards the request to the path `behind` at the location, and returns the backend's response.
+/// Forwards the request to the path `subpath` at the location, and returns the backend's response.
 async fn forward(
     kubelets: &Kubelets,
     location: &Location,
-    behind: &str,
+    subpath: &str,
     context: &Context,
-    asked: &HttpRequest,
+    http_request: &HttpRequest,
     rest: &Rest,
     reads: impl Fn(&str) -> bool,
 ) -> Result<HttpResponse, Status> {
     let info = &context.info;
-    let query = query(asked);
-    let is_read = matches!(asked.method().as_str(), "GET" | "HEAD");
-    if is_read && Upgrade::asked(asked).is_none() && behind.is_empty() {
+    let query = query(http_request);
+    let is_read = matches!(http_request.method().as_str(), "GET" | "HEAD");
+    if is_read && Upgrade::asked(http_request).is_none() && subpath.is_empty() {
         // A page's relative links need a trailing slash.
         let mut moved = HttpResponse::MovedPermanently();
-        return Ok(moved.insert_header(("Location", format!("{}/{query}", asked.path()))).finish());
+        return Ok(moved.insert_header(("Location", format!("{}/{query}", http_request.path()))).finish());
     }
-    let asked_behind = info.parts.get(3..).unwrap_or_default().join("/");
-    let prefix = info.path.trim_end_matches('/').strip_suffix(&asked_behind).unwrap_or(&info.path);
-    let onward = ProxyTarget {
-        path: format!("{}{query}", path(info, behind)),
+    let subpath_of = info.parts.get(3..).unwrap_or_default().join("/");
+    let prefix = info.path.trim_end_matches('/').strip_suffix(&subpath_of).unwrap_or(&info.path);
+    let proxy_target = ProxyTarget {
+        path: format!("{}{query}", path(info, subpath)),
         authority: location.authority(),
         prefix: prefix.trim_end_matches('/').to_owned(),
-        headers: passed(asked, reads),
+        headers: forwarded_headers(http_request, reads),
         pace: kubelets.pace,
     };
     let send =
         async |method, path: &str, headers, body| kubelets.send(location, method, path, headers, body, true).await;
-    pass(onward, context, asked, rest, send).await
+    forward_request(proxy_target, context, http_request, rest, send).await
 }
 
-/// Returns the re-encoded backend path for `behind`. It ends with a slash if the request's path does.
-fn path(info: &RequestInfo, behind: &str) -> String {
+/// Returns the re-encoded backend path for `subpath`. It ends with a slash if the request's path does.
+fn path(info: &RequestInfo, subpath: &str) -> String {
     let mut path = String::from("/");
-    path.extend(percent_encoding::utf8_percent_encode(behind.strip_prefix('/').unwrap_or(behind), PATH));
+    path.extend(percent_encoding::utf8_percent_encode(subpath.strip_prefix('/').unwrap_or(subpath), PATH));
     if info.path.ends_with('/') && !path.ends_with('/') {
         path.push('/');
     }
@@ -207,17 +213,17 @@ mod tests {
     use crate::subresources::streams::subpath;
 
     #[test]
-    fn paths_reach_the_backend_as_they_were_meant() {
-        let behind = |path: &str| {
+    fn paths_reach_the_backend_intact() {
+        let subpath_for = |path: &str| {
             let info = RequestInfo::parse("GET", path, false, None);
             super::path(&info, &subpath(&info))
         };
         let pod = "/api/v1/namespaces/a/pods/p/proxy";
-        assert_eq!(behind(pod), "/");
-        assert_eq!(behind(&format!("{pod}/")), "/");
-        assert_eq!(behind(&format!("{pod}/a/b")), "/a/b");
-        assert_eq!(behind(&format!("{pod}/a/b/")), "/a/b/");
-        assert_eq!(behind(&format!("{pod}/a b?c%/x;y=z")), "/a%20b%3Fc%25/x;y=z");
+        assert_eq!(subpath_for(pod), "/");
+        assert_eq!(subpath_for(&format!("{pod}/")), "/");
+        assert_eq!(subpath_for(&format!("{pod}/a/b")), "/a/b");
+        assert_eq!(subpath_for(&format!("{pod}/a/b/")), "/a/b/");
+        assert_eq!(subpath_for(&format!("{pod}/a b?c%/x;y=z")), "/a%20b%3Fc%25/x;y=z");
         // A path that a webhook has changed.
         let info = RequestInfo::parse("GET", &format!("{pod}/a"), false, None);
         assert_eq!(super::path(&info, "/b c"), "/b%20c");

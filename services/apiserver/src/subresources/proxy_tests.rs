@@ -14,14 +14,14 @@ use trireme_pki::{AuthorityName, Identity, Pki};
 use trireme_service::tls::{self, ClientAuth};
 
 use super::*;
-use crate::admission::testing::Behind;
+use crate::admission::testing::FakeStore;
 use crate::config::Config;
 use crate::contract::UserInfo;
 use crate::subresources::streams::subpath;
 
 /// Whether the connection's client presented a certificate.
 #[derive(Clone, Copy)]
-struct Shown(bool);
+struct ClientCertificate(bool);
 
 /// Echoes the request.
 async fn backend(http: HttpRequest, mut payload: Payload) -> HttpResponse {
@@ -39,13 +39,13 @@ async fn backend(http: HttpRequest, mut payload: Payload) -> HttpResponse {
     while let Some(Ok(piece)) = payload.next().await {
         length += piece.len();
     }
-    let mut told = format!("{} {} {length}\n", http.method(), http.uri());
+    let mut reported = format!("{} {} {length}\n", http.method(), http.uri());
     for (name, value) in http.headers() {
-        told += &format!("{name}={}\n", value.to_str().unwrap());
+        reported += &format!("{name}={}\n", value.to_str().unwrap());
     }
-    let shown = http.conn_data::<Shown>().is_some_and(|shown| shown.0);
-    told += &format!("certificate={shown}\n");
-    HttpResponse::Ok().insert_header(("etag", "\"1\"")).insert_header(("set-cookie", "a=b")).body(told)
+    let rendered = http.conn_data::<ClientCertificate>().is_some_and(|rendered| rendered.0);
+    reported += &format!("certificate={rendered}\n");
+    HttpResponse::Ok().insert_header(("etag", "\"1\"")).insert_header(("set-cookie", "a=b")).body(reported)
 }
 
 struct Proxied {
@@ -57,15 +57,16 @@ struct Proxied {
 /// Starts a listener that proxies to the backend, and has a client certificate for kubelets.
 async fn start() -> Proxied {
     let dir = tempfile::tempdir().unwrap();
-    let (ours, theirs) = (Pki::open(&dir.path().join("ours")).unwrap(), Pki::open(&dir.path().join("theirs")).unwrap());
-    let pair = theirs.issue(&Identity::apiserver(&[], "10.96.0.1", "cluster.local")).unwrap();
+    let (cluster_ca, other_ca) =
+        (Pki::open(&dir.path().join("ours")).unwrap(), Pki::open(&dir.path().join("theirs")).unwrap());
+    let pair = other_ca.issue(&Identity::apiserver(&[], "10.96.0.1", "cluster.local")).unwrap();
     let identity = tls::Identity::from_files(pair.cert, pair.key).unwrap();
     let config = tls::server_config(&identity, &ClientAuth::Request, &["http/1.1"]).unwrap();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let behind = listener.local_addr().unwrap().port();
+    let backend_port = listener.local_addr().unwrap().port();
     let note = |io: &dyn std::any::Any, data: &mut Extensions| {
         let stream = io.downcast_ref::<TlsStream<TcpStream>>().unwrap();
-        data.insert(Shown(stream.get_ref().1.peer_certificates().is_some_and(|chain| !chain.is_empty())));
+        data.insert(ClientCertificate(stream.get_ref().1.peer_certificates().is_some_and(|chain| !chain.is_empty())));
     };
     let server = HttpServer::new(|| App::new().default_service(web::to(backend)))
         .workers(1)
@@ -77,8 +78,8 @@ async fn start() -> Proxied {
     let mut servers = vec![server.handle()];
     rt::spawn(server);
 
-    let pair = ours.issue(&Identity::apiserver_kubelet_client()).unwrap();
-    let authority = ours.authority_file(AuthorityName::Cluster);
+    let pair = cluster_ca.issue(&Identity::apiserver_kubelet_client()).unwrap();
+    let authority = cluster_ca.authority_file(AuthorityName::Cluster);
     let flag = |name: &str, value: &std::path::Path| format!("--{name}={}", value.display());
     let config = Config::try_parse_from([
         "trireme-apiserver".to_owned(),
@@ -87,23 +88,24 @@ async fn start() -> Proxied {
         flag("kubelet-certificate-authority", &authority),
     ])
     .unwrap();
-    let kubelets = Kubelets::new(Behind::seen(Vec::new()), Registry::builtin(), &config).unwrap();
-    let location = Location { host: "127.0.0.1".into(), port: behind, tls: true, foreign: false, stranger: true };
+    let kubelets = Kubelets::new(FakeStore::seen(Vec::new()), Registry::builtin(), &config).unwrap();
+    let location =
+        Location { host: "127.0.0.1".into(), port: backend_port, tls: true, foreign: false, is_third_party: true };
     let state = web::Data::new((kubelets, location));
-    let door = async |state: web::Data<(Kubelets, Location)>, http: HttpRequest, payload: Payload| {
+    let handler = async |state: web::Data<(Kubelets, Location)>, http: HttpRequest, payload: Payload| {
         let path = percent_encoding::percent_decode_str(http.path()).decode_utf8_lossy().into_owned();
         let info = RequestInfo::parse(http.method().as_str(), &path, false, None);
         let mut context = Context::new(info, UserInfo::new("alice", &[]));
         context.source = Some([192, 0, 2, 7].into());
         let rest: Rest = Rc::new(Cell::new(Some(payload)));
-        let answered =
+        let responded =
             forward(&state.0, &state.1, &subpath(&context.info), &context, &http, &rest, |header| header == "x-who")
                 .await;
-        held(answered.unwrap_or_else(|status| refused(&status)), rest)
+        held(responded.unwrap_or_else(|status| rejected(&status)), rest)
     };
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    let server = HttpServer::new(move || App::new().app_data(state.clone()).default_service(web::to(door)))
+    let server = HttpServer::new(move || App::new().app_data(state.clone()).default_service(web::to(handler)))
         .workers(1)
         .disable_signals()
         .listen(listener)
@@ -118,14 +120,14 @@ const PROXY: &str = "/api/v1/namespaces/a/services/https:s:/proxy";
 
 impl Proxied {
     /// Sends one request on a new connection, and returns the response as text.
-    async fn ask(&self, head: &str, body: &[u8]) -> String {
+    async fn request(&self, head: &str, body: &[u8]) -> String {
         let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
         let head = format!("{head}\r\nhost: api\r\nconnection: close\r\n\r\n");
         stream.write_all(head.as_bytes()).await.unwrap();
         stream.write_all(body).await.unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await.unwrap();
-        String::from_utf8(answer).unwrap()
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await.unwrap();
+        String::from_utf8(response).unwrap()
     }
 
     async fn stop(self) {
@@ -136,14 +138,14 @@ impl Proxied {
 }
 
 #[test]
-fn a_request_goes_on_as_it_came() {
+fn forwards_requests_unchanged() {
     System::new().block_on(async {
         let proxied = start().await;
         let headers = "cookie: a=b\r\nrange: bytes=0-1\r\nif-none-match: \"1\"\r\nx-forwarded-for: 192.0.2.1\r\n\
                        authorization: Bearer secret\r\nimpersonate-user: bob\r\nx-remote-user: bob\r\nx-who: bob";
-        let told = proxied.ask(&format!("GET {PROXY}/x%20y/?q=%2F HTTP/1.1\r\n{headers}"), b"").await;
-        assert!(told.starts_with("HTTP/1.1 200 ") && told.contains("\r\netag: \"1\"\r\n"), "{told}");
-        assert!(told.contains("\r\nset-cookie: a=b\r\n"), "{told}");
+        let reported = proxied.request(&format!("GET {PROXY}/x%20y/?q=%2F HTTP/1.1\r\n{headers}"), b"").await;
+        assert!(reported.starts_with("HTTP/1.1 200 ") && reported.contains("\r\netag: \"1\"\r\n"), "{reported}");
+        assert!(reported.contains("\r\nset-cookie: a=b\r\n"), "{reported}");
         for line in [
             "GET /x%20y/?q=%2F 0",
             "cookie=a=b",
@@ -153,27 +155,27 @@ fn a_request_goes_on_as_it_came() {
             "host=api",
             "certificate=false",
         ] {
-            assert!(told.contains(&format!("{line}\n")), "{line}: {told}");
+            assert!(reported.contains(&format!("{line}\n")), "{line}: {reported}");
         }
-        assert!(!told.contains("bob") && !told.contains("secret"), "{told}");
+        assert!(!reported.contains("bob") && !reported.contains("secret"), "{reported}");
         proxied.stop().await;
     });
 }
 
 #[test]
-fn methods_and_bodies_are_the_clients() {
+fn forwards_methods_and_bodies() {
     System::new().block_on(async {
         let proxied = start().await;
-        let options = proxied.ask(&format!("OPTIONS {PROXY}/ HTTP/1.1"), b"").await;
+        let options = proxied.request(&format!("OPTIONS {PROXY}/ HTTP/1.1"), b"").await;
         assert!(options.contains("OPTIONS / 0\n"), "{options}");
-        let head = proxied.ask(&format!("HEAD {PROXY}/ HTTP/1.1"), b"").await;
+        let head = proxied.request(&format!("HEAD {PROXY}/ HTTP/1.1"), b"").await;
         assert!(head.starts_with("HTTP/1.1 200 ") && head.ends_with("\r\n\r\n"), "{head}");
         // Larger than the limit for objects.
         let large = vec![b'x'; 5 << 20];
-        let put = proxied.ask(&format!("PUT {PROXY}/f HTTP/1.1\r\ncontent-length: {}", large.len()), &large).await;
+        let put = proxied.request(&format!("PUT {PROXY}/f HTTP/1.1\r\ncontent-length: {}", large.len()), &large).await;
         assert!(put.contains(&format!("PUT /f {}\n", large.len())), "{put}");
         let head = format!("POST {PROXY}/f HTTP/1.1\r\ntransfer-encoding: chunked");
-        let chunked = proxied.ask(&head, b"3\r\nabc\r\n0\r\n\r\n").await;
+        let chunked = proxied.request(&head, b"3\r\nabc\r\n0\r\n\r\n").await;
         assert!(chunked.contains("POST /f 3\n"), "{chunked}");
         proxied.stop().await;
     });
@@ -183,11 +185,11 @@ fn methods_and_bodies_are_the_clients() {
 fn links_stay_behind_the_proxy() {
     System::new().block_on(async {
         let proxied = start().await;
-        let moved = proxied.ask(&format!("GET {PROXY}/moved HTTP/1.1"), b"").await;
+        let moved = proxied.request(&format!("GET {PROXY}/moved HTTP/1.1"), b"").await;
         assert!(moved.contains(&format!("\r\nlocation: {PROXY}/login\r\n")), "{moved}");
-        let page = proxied.ask(&format!("GET {PROXY}/page HTTP/1.1"), b"").await;
+        let page = proxied.request(&format!("GET {PROXY}/page HTTP/1.1"), b"").await;
         assert!(page.contains(&format!(r#"<a href="{PROXY}/rewriteme">test</a>"#)), "{page}");
-        let root = proxied.ask(&format!("GET {PROXY}?a=b HTTP/1.1"), b"").await;
+        let root = proxied.request(&format!("GET {PROXY}?a=b HTTP/1.1"), b"").await;
         assert!(
             root.starts_with("HTTP/1.1 301 ") && root.contains(&format!("\r\nlocation: {PROXY}/?a=b\r\n")),
             "{root}"
@@ -204,12 +206,15 @@ fn a_websocket_passes() {
         let head =
             format!("GET {PROXY}/ws HTTP/1.1\r\nhost: api\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\r\nping");
         stream.write_all(head.as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"ping") {
-            assert_ne!(stream.read_buf(&mut answer).await.unwrap(), 0, "{}", String::from_utf8_lossy(&answer));
+        let mut response = Vec::new();
+        while !response.ends_with(b"ping") {
+            assert_ne!(stream.read_buf(&mut response).await.unwrap(), 0, "{}", String::from_utf8_lossy(&response));
         }
-        let answer = String::from_utf8(answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 101 ") && answer.contains("sec-websocket-accept: yes\r\n"), "{answer}");
+        let response = String::from_utf8(response).unwrap();
+        assert!(
+            response.starts_with("HTTP/1.1 101 ") && response.contains("sec-websocket-accept: yes\r\n"),
+            "{response}"
+        );
         proxied.stop().await;
     });
 }

@@ -58,25 +58,25 @@ pub(super) struct ProxyTarget {
 }
 
 /// The query with its question mark, if there is one.
-pub(super) fn query(asked: &HttpRequest) -> String {
-    let query = asked.query_string();
+pub(super) fn query(http_request: &HttpRequest) -> String {
+    let query = http_request.query_string();
     if query.is_empty() { String::new() } else { format!("?{query}") }
 }
 
 /// Forwards the request with `send`, and returns the response, both unchanged.
-pub(super) async fn pass(
-    onward: ProxyTarget,
+pub(super) async fn forward_request(
+    proxy_target: ProxyTarget,
     context: &Context,
-    asked: &HttpRequest,
+    http_request: &HttpRequest,
     rest: &Rest,
     send: impl AsyncFnOnce(Method, &str, HeaderMap, Body) -> Result<http::Response<Incoming>, Status>,
 ) -> Result<HttpResponse, Status> {
-    let upgrade = Upgrade::asked(asked);
-    let method = Method::from_bytes(asked.method().as_str().as_bytes())
-        .map_err(|_| Status::bad_request(format!("invalid method {}", quote(asked.method().as_str()))))?;
-    let mut headers = onward.headers.clone();
+    let upgrade = Upgrade::asked(http_request);
+    let method = Method::from_bytes(http_request.method().as_str().as_bytes())
+        .map_err(|_| Status::bad_request(format!("invalid method {}", quote(http_request.method().as_str()))))?;
+    let mut headers = proxy_target.headers.clone();
     let name = |name: &'static str| HeaderName::from_static(name);
-    if let Ok(uri) = HeaderValue::from_str(asked.path()) {
+    if let Ok(uri) = HeaderValue::from_str(http_request.path()) {
         headers.insert(name("x-forwarded-uri"), uri);
     }
     if let Some(source) = context.source {
@@ -91,45 +91,45 @@ pub(super) async fn pass(
     let body = if let Some(upgrade) = upgrade {
         headers.extend(upgrade.headers());
         empty()
-    } else if has_body(asked) {
+    } else if has_body(http_request) {
         pump(rest.clone())
     } else {
         empty()
     };
-    let answer = send(method, &onward.path, headers, body).await.map_err(|status| {
+    let reply = send(method, &proxy_target.path, headers, body).await.map_err(|status| {
         // Dial errors are worded differently for proxies than for kubelets. Other errors stay unchanged.
         match status.message.strip_prefix("error dialing backend: ") {
-            Some(why) => Status::service_unavailable(format!("error trying to reach service: {why}")),
+            Some(reason) => Status::service_unavailable(format!("error trying to reach service: {reason}")),
             None => status,
         }
     })?;
     if upgrade.is_none() {
-        return Ok(answered(answer, &onward, context, asked));
+        return Ok(convert_response(reply, &proxy_target, context, http_request));
     }
-    match answer.status().as_u16() {
+    match reply.status().as_u16() {
         101 => {
-            let agreed = answer.headers().clone();
-            let payload = rest.take().ok_or_else(|| Status::internal("the connection is gone"))?;
-            let joined = join(answer, payload, onward.pace).await;
-            let mut response = joined.map_err(|why| Status::internal(why.to_string()))?;
+            let agreed = reply.headers().clone();
+            let payload = rest.take().ok_or_else(|| Status::internal("the client connection is closed"))?;
+            let joined = join(reply, payload, proxy_target.pace).await;
+            let mut response = joined.map_err(|reason| Status::internal(reason.to_string()))?;
             copy(&agreed, &mut response);
             Ok(response)
         }
         code if code >= 400 => {
-            let mut refused = answered(answer, &onward, context, asked);
+            let mut rejected = convert_response(reply, &proxy_target, context, http_request);
             // Actix does not use chunked encoding after an upgrade request, so a body of unknown length ends with the
             // connection.
-            refused.head_mut().no_chunking(true);
-            Ok(refused)
+            rejected.head_mut().no_chunking(true);
+            Ok(rejected)
         }
         code => Err(Status::internal(trireme_https::Error::Answer(code).to_string())),
     }
 }
 
 /// The headers to forward.
-pub(super) fn passed(asked: &HttpRequest, reads: impl Fn(&str) -> bool) -> HeaderMap {
+pub(super) fn forwarded_headers(http_request: &HttpRequest, reads: impl Fn(&str) -> bool) -> HeaderMap {
     let text = |value: &actix_web::http::header::HeaderValue| value.to_str().unwrap_or_default().to_ascii_lowercase();
-    let named: Vec<String> = asked.headers().get_all("connection").map(text).collect();
+    let named: Vec<String> = http_request.headers().get_all("connection").map(text).collect();
     let named: Vec<&str> = named.iter().flat_map(|list| list.split(',')).map(str::trim).collect();
     let ends = |name: &str| {
         HOP_BY_HOP.contains(&name)
@@ -138,14 +138,14 @@ pub(super) fn passed(asked: &HttpRequest, reads: impl Fn(&str) -> bool) -> Heade
             || reads(name)
     };
     let mut headers = HeaderMap::new();
-    for (name, value) in asked.headers().iter().filter(|(name, _)| !ends(name.as_str())) {
+    for (name, value) in http_request.headers().iter().filter(|(name, _)| !ends(name.as_str())) {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name.as_str()), HeaderValue::from_bytes(value.as_bytes()))
         {
             headers.append(name, value);
         }
     }
     // HTTP/2 carries the host in a pseudo-header.
-    if let Ok(host) = HeaderValue::from_str(asked.connection_info().host())
+    if let Ok(host) = HeaderValue::from_str(http_request.connection_info().host())
         && !headers.contains_key(http::header::HOST)
     {
         headers.insert(http::header::HOST, host);
@@ -155,15 +155,15 @@ pub(super) fn passed(asked: &HttpRequest, reads: impl Fn(&str) -> bool) -> Heade
 }
 
 /// Whether the request has a body.
-fn has_body(asked: &HttpRequest) -> bool {
-    let headers = asked.headers();
+fn has_body(http_request: &HttpRequest) -> bool {
+    let headers = http_request.headers();
     if let Some(length) = headers.get("content-length") {
         return length.as_bytes() != b"0";
     }
     // HTTP/2 need not announce a body.
-    let silent = asked.version() == actix_web::http::Version::HTTP_2
-        && matches!(asked.method().as_str(), "POST" | "PUT" | "PATCH" | "DELETE");
-    silent || headers.contains_key("transfer-encoding")
+    let unannounced = http_request.version() == actix_web::http::Version::HTTP_2
+        && matches!(http_request.method().as_str(), "POST" | "PUT" | "PATCH" | "DELETE");
+    unannounced || headers.contains_key("transfer-encoding")
 }
 
 /// Streams the request's body. Whatever the backend does not read remains in `rest`.
@@ -190,18 +190,16 @@ fn pump(rest: Rest) -> Body {
 }
 
 /// Converts the backend's response to this server's.
-fn answered(
-    answer: http::Response<Incoming>,
-    onward: &ProxyTarget,
+fn convert_response(
+    reply: http::Response<Incoming>,
+    proxy_target: &ProxyTarget,
     context: &Context,
-    asked: &HttpRequest,
+    http_request: &HttpRequest,
 ) -> HttpResponse {
-    let (mut parts, body) = answer.into_parts();
-    let moved = parts
-        .headers
-        .get(http::header::LOCATION)
-        .and_then(|value| value.to_str().ok())
-        .and_then(|target| rewritten(target, &onward.authority, asked.connection_info().host(), &onward.prefix));
+    let (mut parts, body) = reply.into_parts();
+    let moved = parts.headers.get(http::header::LOCATION).and_then(|value| value.to_str().ok()).and_then(|target| {
+        rewritten(target, &proxy_target.authority, http_request.connection_info().host(), &proxy_target.prefix)
+    });
     if let Some(moved) = moved.and_then(|moved| HeaderValue::from_str(&moved).ok()) {
         parts.headers.insert(http::header::LOCATION, moved);
     }
@@ -211,7 +209,7 @@ fn answered(
     if !parts.headers.contains_key(http::header::CACHE_CONTROL) {
         response.insert_header(("Cache-Control", "no-cache, private"));
     }
-    let page = page(&parts.headers, onward, asked);
+    let page = page(&parts.headers, proxy_target, http_request);
     let length = parts.headers.get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(length) = length.filter(|_| page.is_none()) {
         response.no_chunking(length);
@@ -229,12 +227,12 @@ fn answered(
 }
 
 /// Returns the page for a response with these headers, if its links must be rewritten for the proxy.
-fn page(headers: &HeaderMap, onward: &ProxyTarget, asked: &HttpRequest) -> Option<Page> {
-    if onward.prefix.is_empty() || asked.method().as_str() == "HEAD" {
+fn page(headers: &HeaderMap, proxy_target: &ProxyTarget, http_request: &HttpRequest) -> Option<Page> {
+    if proxy_target.prefix.is_empty() || http_request.method().as_str() == "HEAD" {
         return None;
     }
-    let (backend, prefix) = (onward.authority.clone(), onward.prefix.clone());
-    let host = asked.connection_info().host().to_owned();
+    let (backend, prefix) = (proxy_target.authority.clone(), proxy_target.prefix.clone());
+    let host = http_request.connection_info().host().to_owned();
     Page::of(headers, Box::new(move |link| rewritten(link, &backend, &host, &prefix)))
 }
 
@@ -255,16 +253,16 @@ fn copy<B>(from: &HeaderMap, to: &mut HttpResponse<B>) {
 
 /// Rewrites a backend's redirect to go through the proxy, if it would bypass it.
 fn rewritten(target: &str, backend: &str, host: &str, prefix: &str) -> Option<String> {
-    let behind = target.find("//").filter(|at| *at == 0 || target[..*at].ends_with(':')).map_or(0, |at| at + 2);
-    let end = target[behind..].find(['/', '?', '#']).map_or(target.len(), |at| behind + at);
-    let there = if behind == 0 { "" } else { &target[behind..end] };
-    let (origin, path) = if behind == 0 { ("", target) } else { target.split_at(end) };
-    let elsewhere = !there.is_empty() && there != backend && there != host;
+    let host_start = target.find("//").filter(|at| *at == 0 || target[..*at].ends_with(':')).map_or(0, |at| at + 2);
+    let end = target[host_start..].find(['/', '?', '#']).map_or(target.len(), |at| host_start + at);
+    let target_host = if host_start == 0 { "" } else { &target[host_start..end] };
+    let (origin, path) = if host_start == 0 { ("", target) } else { target.split_at(end) };
+    let elsewhere = !target_host.is_empty() && target_host != backend && target_host != host;
     if elsewhere || !path.starts_with('/') {
         return None;
     }
     // Keep the origin if it is the host that the client used.
-    let origin = if there == host { origin } else { "" };
+    let origin = if target_host == host { origin } else { "" };
     let through = if path.starts_with(prefix) { "" } else { prefix };
     Some(format!("{origin}{through}{path}"))
 }
@@ -278,13 +276,13 @@ mod tests {
 
     #[test]
     fn redirections_stay_behind_the_proxy() {
-        let told = |target: &str| rewritten(target, "10.0.0.1:80", "api:6443", "/p/proxy");
-        assert_eq!(told("/login?a=b").unwrap(), "/p/proxy/login?a=b");
-        assert_eq!(told("http://10.0.0.1:80/login/").unwrap(), "/p/proxy/login/");
-        assert_eq!(told("https://api:6443/login").unwrap(), "https://api:6443/p/proxy/login");
-        assert_eq!(told("/p/proxy/login").unwrap(), "/p/proxy/login");
+        let reported = |target: &str| rewritten(target, "10.0.0.1:80", "api:6443", "/p/proxy");
+        assert_eq!(reported("/login?a=b").unwrap(), "/p/proxy/login?a=b");
+        assert_eq!(reported("http://10.0.0.1:80/login/").unwrap(), "/p/proxy/login/");
+        assert_eq!(reported("https://api:6443/login").unwrap(), "https://api:6443/p/proxy/login");
+        assert_eq!(reported("/p/proxy/login").unwrap(), "/p/proxy/login");
         for target in ["login", "?next", "http://example.com/login", "//example.com/", "http://10.0.0.1:80"] {
-            assert_eq!(told(target), None, "{target}");
+            assert_eq!(reported(target), None, "{target}");
         }
     }
 
@@ -292,10 +290,11 @@ mod tests {
     #[test]
     fn http2_need_not_announce_a_body() {
         for (method, has) in [(Method::DELETE, true), (Method::POST, true), (Method::GET, false)] {
-            let asked = TestRequest::default().method(method.clone()).version(Version::HTTP_2).to_http_request();
-            assert_eq!(has_body(&asked), has, "{method}");
-            let asked = TestRequest::default().method(method.clone()).version(Version::HTTP_11).to_http_request();
-            assert!(!has_body(&asked), "{method}");
+            let http_request = TestRequest::default().method(method.clone()).version(Version::HTTP_2).to_http_request();
+            assert_eq!(has_body(&http_request), has, "{method}");
+            let http_request =
+                TestRequest::default().method(method.clone()).version(Version::HTTP_11).to_http_request();
+            assert!(!has_body(&http_request), "{method}");
         }
     }
 }

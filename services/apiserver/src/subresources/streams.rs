@@ -62,12 +62,12 @@ fn options(gvk: &GroupVersionKind, request: &Request) -> Result<Value, Status> {
 fn ports(request: &Request) -> Result<Vec<u16>, Status> {
     let read = |port: &str| {
         port.parse::<u16>().map_err(|error| {
-            let why = match error.kind() {
+            let reason = match error.kind() {
                 IntErrorKind::PosOverflow => "value out of range",
                 _ => "invalid syntax",
             };
             let port = quote(port);
-            Status::bad_request(format!("cannot convert to []int32: strconv.ParseUint: parsing {port}: {why}"))
+            Status::bad_request(format!("cannot convert to []int32: strconv.ParseUint: parsing {port}: {reason}"))
         })
     };
     request.params("ports").flat_map(|list| list.split(',')).map(read).collect()
@@ -91,28 +91,28 @@ mod tests {
     use super::*;
 
     /// Builds the options of this kind from a query.
-    fn asked(kind: &str, query: &[(&str, &str)]) -> Result<Value, String> {
+    fn options_of(kind: &str, query: &[(&str, &str)]) -> Result<Value, String> {
         let query = query.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let request = Request { query, ..Request::default() };
         options(&GroupVersionKind::new("", "v1", kind), &request).map_err(|status| status.message)
     }
 
     #[test]
-    fn a_stream_is_an_object_to_those_who_are_asked() {
+    fn admission_sees_stream_options_as_an_object() {
         let query = [("command", "ls"), ("command", "-l"), ("stdin", "false"), ("stdout", "true"), ("container", "c")];
         let expected = json!({"apiVersion": "v1", "kind": "PodExecOptions", "command": ["ls", "-l"], "stdout": true, "container": "c"});
-        assert_eq!(asked("PodExecOptions", &query).unwrap(), expected);
+        assert_eq!(options_of("PodExecOptions", &query).unwrap(), expected);
         let expected = json!({"apiVersion": "v1", "kind": "PodAttachOptions", "stdout": true, "container": "c"});
-        assert_eq!(asked("PodAttachOptions", &query).unwrap(), expected, "nothing is run there");
+        assert_eq!(options_of("PodAttachOptions", &query).unwrap(), expected, "nothing is run there");
     }
 
     /// Parsed like upstream's `Convert_Slice_string_To_Slice_int32`.
     #[test]
     fn ports_are_numbers() {
-        let ports = |list: &str| asked("PodPortForwardOptions", &[("ports", list), ("ports", "82")]);
+        let ports = |list: &str| options_of("PodPortForwardOptions", &[("ports", list), ("ports", "82")]);
         assert_eq!(ports("80,81").unwrap()["ports"], json!([80, 81, 82]));
-        let why = "cannot convert to []int32: strconv.ParseUint: parsing";
-        assert_eq!(ports("80,x").unwrap_err(), format!("{why} \"x\": invalid syntax"));
-        assert_eq!(ports("65536").unwrap_err(), format!("{why} \"65536\": value out of range"));
+        let reason = "cannot convert to []int32: strconv.ParseUint: parsing";
+        assert_eq!(ports("80,x").unwrap_err(), format!("{reason} \"x\": invalid syntax"));
+        assert_eq!(ports("65536").unwrap_err(), format!("{reason} \"65536\": value out of range"));
     }
 }

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_daemon_sets_metadata_is_without_its_old_counter() {
+    fn daemon_set_metadata_omits_the_template_generation() {
         let metadata = |api_version: &str, annotations: Value| {
             let set = json!({"apiVersion": api_version, "kind": "DaemonSet", "metadata": {"annotations": annotations}});
             partial(set, "v1")["metadata"].take()

@@ -20,7 +20,7 @@ pub(crate) struct Claims {
     /// Its id.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) jti: String,
-    /// What it is bound to.
+    /// The objects that the token is bound to.
     #[serde(rename = "kubernetes.io", default)]
     pub(crate) kubernetes: Binding,
     /// When it becomes valid.

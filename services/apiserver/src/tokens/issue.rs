@@ -19,9 +19,9 @@ use crate::contract::user::service_account_name;
 use crate::contract::{Context, Objects, Stored};
 
 /// The minimum lifetime of a token.
-const SHORTEST: i64 = 10 * 60;
+const MIN_LIFETIME: i64 = 10 * 60;
 /// The maximum lifetime of a token.
-const LONGEST: i64 = 1 << 32;
+const MAX_LIFETIME: i64 = 1 << 32;
 /// The lifetime that a Pod's projected token volume requests, which identifies such tokens.
 const PROJECTED: i64 = 3607;
 /// The lifetime that such a token gets instead, for clients that never reload it.
@@ -33,7 +33,7 @@ pub(crate) struct Issuer {
     key: SigningKey,
     issuer: String,
     audiences: Vec<String>,
-    longest: i64,
+    max_lifetime: i64,
     extend: bool,
     accounts: Arc<Kind>,
     pods: Arc<Kind>,
@@ -42,7 +42,7 @@ pub(crate) struct Issuer {
 }
 
 /// How tokens are issued.
-pub(crate) struct Terms {
+pub(crate) struct IssuerSettings {
     /// The signing key.
     pub(crate) key: SigningKey,
     /// The issuer name.
@@ -50,7 +50,7 @@ pub(crate) struct Terms {
     /// The default audiences.
     pub(crate) audiences: Vec<String>,
     /// The maximum lifetime; zero for no limit.
-    pub(crate) longest: Duration,
+    pub(crate) max_lifetime: Duration,
     /// Whether the tokens of Pods' projected volumes are extended to a year.
     pub(crate) extend: bool,
 }
@@ -58,15 +58,15 @@ pub(crate) struct Terms {
 impl Issuer {
     /// An issuer over these objects. `None` if the registry lacks one of its kinds.
     #[must_use]
-    pub(crate) fn new(objects: Arc<dyn Objects>, registry: &Registry, terms: Terms) -> Option<Self> {
+    pub(crate) fn new(objects: Arc<dyn Objects>, registry: &Registry, settings: IssuerSettings) -> Option<Self> {
         let core = |plural| registry.by_resource("", "v1", plural);
         Some(Self {
             objects,
-            key: terms.key,
-            issuer: terms.issuer,
-            audiences: terms.audiences,
-            longest: i64::try_from(terms.longest.as_secs()).unwrap_or(i64::MAX),
-            extend: terms.extend,
+            key: settings.key,
+            issuer: settings.issuer,
+            audiences: settings.audiences,
+            max_lifetime: i64::try_from(settings.max_lifetime.as_secs()).unwrap_or(i64::MAX),
+            extend: settings.extend,
             accounts: core("serviceaccounts")?,
             pods: core("pods")?,
             secrets: core("secrets")?,
@@ -94,13 +94,13 @@ impl Issuer {
         same("name", meta::name(request), name)?;
         same("namespace", meta::namespace(request), namespace)?;
         let account = self.objects.get(&self.accounts, namespace, name).await?;
-        let asked_uid = meta::uid(request).to_owned();
-        if !asked_uid.is_empty() && asked_uid != *account.uid {
-            let why = format!(
-                "the UID in the token request ({asked_uid}) does not match the UID of the service account ({})",
+        let requested_uid = meta::uid(request).to_owned();
+        if !requested_uid.is_empty() && requested_uid != *account.uid {
+            let reason = format!(
+                "the UID in the token request ({requested_uid}) does not match the UID of the service account ({})",
                 account.uid
             );
-            return Err(Status::conflict(&GroupResource::new(&*kind.group, &*kind.kind), name, why));
+            return Err(Status::conflict(&GroupResource::new(&*kind.group, &*kind.kind), name, reason));
         }
 
         meta::set_gvk(request, &kind);
@@ -116,14 +116,14 @@ impl Issuer {
         }
         request["status"] = json!({"token": "", "expirationTimestamp": null});
 
-        let life = life(request);
+        let lifetime = lifetime(request);
         let mut errors = Vec::new();
         let path = Path::new("spec").child("expirationSeconds");
-        if life < SHORTEST {
-            errors.push(field::invalid(&path, &life, "may not specify a duration less than 10 minutes"));
+        if lifetime < MIN_LIFETIME {
+            errors.push(field::invalid(&path, &lifetime, "may not specify a duration less than 10 minutes"));
         }
-        if life > LONGEST {
-            errors.push(field::invalid(&path, &life, "may not specify a duration larger than 2^32 seconds"));
+        if lifetime > MAX_LIFETIME {
+            errors.push(field::invalid(&path, &lifetime, "may not specify a duration larger than 2^32 seconds"));
         }
         if !errors.is_empty() {
             return Err(Status::invalid(&kind, "", errors));
@@ -133,18 +133,19 @@ impl Issuer {
 
     /// Issues the token for a completed TokenRequest of `account`.
     pub(crate) async fn issue(&self, context: &Context, account: &Stored, mut request: Value) -> Result<Value, Status> {
-        let mut life = life(&request);
-        if self.longest > 0 && life > self.longest {
-            context.warn(format!("requested expiration of {life} seconds shortened to {} seconds", self.longest));
-            life = self.longest;
+        let mut lifetime = lifetime(&request);
+        if self.max_lifetime > 0 && lifetime > self.max_lifetime {
+            context
+                .warn(format!("requested expiration of {lifetime} seconds shortened to {} seconds", self.max_lifetime));
+            lifetime = self.max_lifetime;
         }
         let audiences = tree::texts(&request, &["spec", "audiences"]);
 
         let mut binding = self.bind(account, &request["spec"]["boundObjectRef"]).await?;
         let now = context.now.as_second();
-        let mut ends = now.saturating_add(life);
-        let ours = audiences.iter().any(|audience| self.audiences.contains(audience));
-        if self.extend && binding.pod.is_some() && life == PROJECTED && ours {
+        let mut ends = now.saturating_add(lifetime);
+        let for_api_server = audiences.iter().any(|audience| self.audiences.contains(audience));
+        if self.extend && binding.pod.is_some() && lifetime == PROJECTED && for_api_server {
             binding.warnafter = Some(ends);
             ends = now.saturating_add(EXTENDED);
         }
@@ -160,10 +161,10 @@ impl Issuer {
         };
         context.annotate("authentication.kubernetes.io/issued-credential-id", format!("JTI={}", claims.jti));
         let token = jwt::encode(&claims, &self.key)
-            .map_err(|why| Status::internal(format!("failed to generate token: {why}")))?;
+            .map_err(|reason| Status::internal(format!("failed to generate token: {reason}")))?;
 
-        let until = jiff::Timestamp::from_second(now.saturating_add(life)).unwrap_or(context.now);
-        request["spec"]["expirationSeconds"] = json!(life);
+        let until = jiff::Timestamp::from_second(now.saturating_add(lifetime)).unwrap_or(context.now);
+        request["spec"]["expirationSeconds"] = json!(lifetime);
         if request["spec"].get("boundObjectRef").is_none() {
             request["spec"]["boundObjectRef"] = Value::Null;
         }
@@ -215,18 +216,18 @@ impl Issuer {
         };
         let wanted = text("uid");
         if !wanted.is_empty() && wanted != &*bound.uid {
-            let why = format!(
+            let reason = format!(
                 "the UID in the bound object reference ({wanted}) does not match the UID in record. \
                  The object might have been deleted and then recreated"
             );
-            return Err(Status::conflict(&GroupResource::new("", kind), name, why));
+            return Err(Status::conflict(&GroupResource::new("", kind), name, reason));
         }
         Ok(binding)
     }
 }
 
 /// The lifetime that a TokenRequest requests, in seconds.
-fn life(request: &Value) -> i64 {
+fn lifetime(request: &Value) -> i64 {
     request["spec"]["expirationSeconds"].as_i64().unwrap_or(3600)
 }
 

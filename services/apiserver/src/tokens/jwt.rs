@@ -105,7 +105,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn only_the_signer_is_believed() {
+    fn accepts_only_the_signing_key() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let other = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let token = encode(&json!({"sub": "a"}), &key).unwrap();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_be_understood_is_not_passed_over() {
+    fn rejects_unknown_critical_headers() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let keys = [key.verifying().clone()];
         let signed = |crit: Value| {

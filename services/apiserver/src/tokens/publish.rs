@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::flags::verifying_keys;
 use super::keys::VerifyingKey;
 use crate::config::Config;
-use crate::contract::{Body, Documents, Page, RawAnswer, Request};
+use crate::contract::{Body, Documents, Page, RawResponse, Request};
 
 /// Where the keys are served.
 const JWKS_PATH: &str = "/openid/v1/jwks";
@@ -42,7 +42,7 @@ impl Documents for OpenId {
             JWKS_PATH => (JWKS_TYPE, self.keys.as_ref()?),
             _ => return None,
         };
-        Some(Page::Raw(RawAnswer {
+        Some(Page::Raw(RawResponse {
             code: 200,
             content_type: content_type.to_owned(),
             headers: vec![("Cache-Control".to_owned(), "public, max-age=3600".to_owned())],

@@ -20,7 +20,7 @@ use crate::lookup_cache::LookupCache;
 const LEEWAY: i64 = 60;
 
 /// The maximum number of cached tokens with a verified signature. Components use a token for an hour.
-const REMEMBERED: usize = 4096;
+const MAX_CACHED: usize = 4096;
 
 /// Verifies service account tokens against keys and the watch cache.
 pub(crate) struct ServiceAccountTokens {
@@ -56,7 +56,7 @@ impl ServiceAccountTokens {
             pods: core("pods")?,
             secrets: core("secrets")?,
             nodes: core("nodes")?,
-            signed: LookupCache::new(REMEMBERED),
+            signed: LookupCache::new(MAX_CACHED),
         })
     }
 
@@ -96,7 +96,7 @@ impl ServiceAccountTokens {
             return Err(format!("token audiences {have} is invalid for the target audiences {want}"));
         }
         let secret = self.reader.get(&self.secrets, &legacy.namespace, &legacy.secret);
-        let secret = secret.filter(|secret| secret.glance().deletion_timestamp.is_none());
+        let secret = secret.filter(|secret| secret.summary().deletion_timestamp.is_none());
         let secret = secret.ok_or("Token has been invalidated")?.value();
         let stored = secret["data"]["token"].as_str().unwrap_or_default();
         // Comparing digests keeps the time taken from revealing the stored token.
@@ -127,12 +127,12 @@ impl ServiceAccountTokens {
     fn check_bound(&self, claims: &Claims, now: i64) -> Result<(), String> {
         let bound = &claims.kubernetes;
         let account = &bound.serviceaccount;
-        self.check_object(&self.accounts, &bound.namespace, account, now).map_err(|why| match why {
+        self.check_object(&self.accounts, &bound.namespace, account, now).map_err(|reason| match reason {
             Gone::Missing => format!("serviceaccount \"{}\" not found", account.name),
             Gone::Replaced(uid) => format!("service account UID ({uid}) does not match claim ({})", account.uid),
             Gone::Deleted => format!("service account {}/{} has been deleted", bound.namespace, account.name),
         })?;
-        let invalidated = |what: &str, reference: &Reference, why| match why {
+        let invalidated = |what: &str, reference: &Reference, reason| match reason {
             Gone::Replaced(uid) => {
                 format!("{what} UID ({uid}) does not match service account {what} ref claim ({})", reference.uid)
             }
@@ -140,12 +140,13 @@ impl ServiceAccountTokens {
         };
         if let Some(secret) = &bound.secret {
             let found = self.check_object(&self.secrets, &bound.namespace, secret, now);
-            found.map_err(|why| invalidated("secret", secret, why))?;
+            found.map_err(|reason| invalidated("secret", secret, reason))?;
         }
         if let Some(pod) = &bound.pod {
-            self.check_object(&self.pods, &bound.namespace, pod, now).map_err(|why| invalidated("pod", pod, why))?;
+            self.check_object(&self.pods, &bound.namespace, pod, now)
+                .map_err(|reason| invalidated("pod", pod, reason))?;
         } else if let Some(node) = &bound.node {
-            self.check_object(&self.nodes, "", node, now).map_err(|why| invalidated("node", node, why))?;
+            self.check_object(&self.nodes, "", node, now).map_err(|reason| invalidated("node", node, reason))?;
         }
         Ok(())
     }
@@ -155,7 +156,7 @@ impl ServiceAccountTokens {
         if *stored.uid != *reference.uid {
             return Err(Gone::Replaced(stored.uid.to_string()));
         }
-        match stored.glance().deletion_timestamp {
+        match stored.summary().deletion_timestamp {
             Some(deleted) if deleted.as_second() < now - LEEWAY => Err(Gone::Deleted),
             _ => Ok(()),
         }
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_was_good_is_judged_anew_each_time() {
+    fn cached_token_is_revalidated_each_time() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let objects = Objects::of([account("u1")]);
         let (keys, ours) = (vec![key.verifying().clone()], vec!["us".to_owned()]);

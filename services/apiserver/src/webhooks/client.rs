@@ -16,7 +16,7 @@ use trireme_machinery::status::Status;
 use trireme_service::tls::{Https, HttpsConnector, Identity, any_server, client_config_with};
 use trireme_telemetry::Hop;
 
-use super::identity::Shown;
+use super::identity::ClientCredentials;
 use super::{Identities, Target, errors};
 use crate::contract::Reader;
 use crate::lookup_cache::LookupCache;
@@ -26,11 +26,11 @@ use crate::outbound::trust;
 /// The default webhook timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum response size.
-const LONGEST: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// How much of a non-JSON response is included in the error.
-const TOLD: usize = 2048;
+const MAX_ERROR_BYTES: usize = 2048;
 /// The maximum number of webhooks with cached connections.
-const MOST: usize = 200;
+const MAX_CLIENTS: usize = 200;
 /// The user agent sent to webhooks.
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-apiserver-admission");
 
@@ -42,21 +42,21 @@ pub(crate) struct Clients {
     reader: Arc<dyn Reader>,
     identities: Arc<Identities>,
     /// One client per target and credentials, since they differ in trusted CAs and client identity.
-    known: Arc<LookupCache<Http, (Target, Shown)>>,
+    known: Arc<LookupCache<Http, (Target, ClientCredentials)>>,
 }
 
 /// Why a call failed.
 #[derive(Debug)]
 pub(super) struct Failure {
     /// The message, in Kubernetes' wording.
-    pub(super) why: String,
+    pub(super) reason: String,
     /// Whether a retry may succeed.
-    pub(super) passes: bool,
+    pub(super) retryable: bool,
 }
 
 impl From<String> for Failure {
-    fn from(why: String) -> Self {
-        Self { why, passes: false }
+    fn from(reason: String) -> Self {
+        Self { reason, retryable: false }
     }
 }
 
@@ -66,7 +66,7 @@ impl Clients {
     /// Creates clients that resolve Service endpoints from the cache.
     #[must_use]
     pub(crate) fn new(reader: Arc<dyn Reader>) -> Self {
-        Self { reader, identities: Arc::default(), known: Arc::new(LookupCache::new(MOST)) }
+        Self { reader, identities: Arc::default(), known: Arc::new(LookupCache::new(MAX_CLIENTS)) }
     }
 
     /// Returns clients that present these credentials. Without them, calls are anonymous.
@@ -75,48 +75,49 @@ impl Clients {
         Self { identities: Arc::new(identities), ..self.clone() }
     }
 
-    /// Posts a body and parses the response, or returns an error message. If `tell` is set, the URL includes the
+    /// Posts a body and parses the response, or returns an error message. If `include_timeout` is set, the URL includes the
     /// timeout.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         target: &Target,
         body: Bytes,
         deadline: Instant,
-        tell: bool,
+        include_timeout: bool,
     ) -> Result<T, String> {
-        let body = self.answer(target, body, deadline, tell).await.map_err(|failure| failure.why)?;
+        let body = self.post_raw(target, body, deadline, include_timeout).await.map_err(|failure| failure.reason)?;
         deep::from_slice(&body).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
     }
 
     /// Posts a body and returns the unparsed response.
-    pub(super) async fn answer(
+    pub(super) async fn post_raw(
         &self,
         target: &Target,
         body: Bytes,
         deadline: Instant,
-        tell: bool,
+        include_timeout: bool,
     ) -> Result<Bytes, Failure> {
         let seconds = deadline.saturating_duration_since(Instant::now()).as_secs_f64().ceil();
-        let query = if tell && seconds > 0.0 { format!("?timeout={seconds}s") } else { String::new() };
-        let asked = format!("{}{}{query}", target.origin, target.path);
-        let failed = |failure: Failure| Failure { why: format!("Post \"{asked}\": {}", failure.why), ..failure };
+        let query = if include_timeout && seconds > 0.0 { format!("?timeout={seconds}s") } else { String::new() };
+        let url = format!("{}{}{query}", target.origin, target.path);
+        let failed = |failure: Failure| Failure { reason: format!("Post \"{url}\": {}", failure.reason), ..failure };
         let exchange = self.exchange(target, &query, body);
         let (head, body) = match timeout_at(deadline, exchange).await {
-            Ok(answered) => answered.map_err(failed)?,
+            Ok(responded) => responded.map_err(failed)?,
             Err(_) => return Err(failed("context deadline exceeded".to_owned().into())),
         };
         if head.status.is_success() {
             return Ok(body);
         }
         let is_text = head.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind.as_bytes().starts_with(b"text/"));
-        let text = if is_text { String::from_utf8_lossy(&body[..body.len().min(TOLD)]) } else { "unknown".into() };
+        let text =
+            if is_text { String::from_utf8_lossy(&body[..body.len().min(MAX_ERROR_BYTES)]) } else { "unknown".into() };
         let status = Status::generic(head.status.as_u16(), "POST", &GroupResource::new("", ""), "", text.trim());
-        let passes = head.headers.contains_key(header::RETRY_AFTER)
+        let retryable = head.headers.contains_key(header::RETRY_AFTER)
             || matches!(
                 head.status,
                 StatusCode::TOO_MANY_REQUESTS | StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GATEWAY_TIMEOUT
             );
-        Err(Failure { why: status.message, passes })
+        Err(Failure { reason: status.message, retryable })
     }
 
     async fn exchange(&self, target: &Target, query: &str, body: Bytes) -> Result<(response::Parts, Bytes), Failure> {
@@ -136,8 +137,8 @@ impl Clients {
             .body(Full::new(body))
             .map_err(|error| error.to_string())?;
         trireme_telemetry::http::inject(Hop::Webhook, request.headers_mut());
-        let shown = self.identities.towards(target)?;
-        if let Some(authorization) = &shown.authorization {
+        let credentials = self.identities.for_target(target)?;
+        if let Some(authorization) = &credentials.authorization {
             let mut value = HeaderValue::from_str(authorization).map_err(|error| error.to_string())?;
             value.set_sensitive(true);
             request.headers_mut().insert(header::AUTHORIZATION, value);
@@ -145,35 +146,35 @@ impl Clients {
         let address = match request.uri().port() {
             Some(_) => request.uri().authority().map(ToString::to_string).unwrap_or_default(),
             None => {
-                let port = if target.manner.plain { 80 } else { 443 };
+                let port = if target.connection.plain { 80 } else { 443 };
                 format!("{}:{port}", request.uri().host().unwrap_or_default())
             }
         };
         let broken = |error: &(dyn std::error::Error + 'static)| Failure {
-            why: errors::reason(error, &address),
-            passes: errors::is_reset(error),
+            reason: errors::reason(error, &address),
+            retryable: errors::is_reset(error),
         };
-        let answer = self.client(target, shown)?.request(request).await.map_err(|error| broken(&error))?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, LONGEST).collect().await.map_err(|error| broken(&*error))?;
+        let response = self.client(target, credentials)?.request(request).await.map_err(|error| broken(&error))?;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| broken(&*error))?;
         Ok((head, body.to_bytes()))
     }
 
-    fn client(&self, target: &Target, shown: Shown) -> Result<Http, String> {
-        let key = (target.clone(), shown);
+    fn client(&self, target: &Target, credentials: ClientCredentials) -> Result<Http, String> {
+        let key = (target.clone(), credentials);
         if let Some(known) = self.known.get(&key) {
             return Ok(known);
         }
-        let manner = &target.manner;
-        let verifier = if manner.unverified { any_server() } else { trust::verifier(&target.authorities)? };
+        let connection = &target.connection;
+        let verifier = if connection.unverified { any_server() } else { trust::verifier(&target.authorities)? };
         let own = key.1.certificate.as_ref().map(|(certificate, key)| Identity::from_pem(certificate, key));
         let own = own.transpose().map_err(|error| error.to_string())?;
         let tls = client_config_with(verifier, own.as_ref(), &[]).map_err(|error| error.to_string())?;
-        let name = target.service.as_ref().map(|service| service.host()).or_else(|| manner.name.clone());
+        let name = target.service.as_ref().map(|service| service.host()).or_else(|| connection.name.clone());
         // Use one connection per concurrent request. HTTP/2 would send all of them to the endpoint that responded
         // first.
-        let way = Https { name, patience: TIMEOUT, plain: manner.plain, http2: false };
-        let connector = way.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
+        let settings = Https { name, patience: TIMEOUT, plain: connection.plain, http2: false };
+        let connector = settings.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
         let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
         self.known.keep(key, client.clone());
         Ok(client)

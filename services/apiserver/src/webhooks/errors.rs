@@ -13,8 +13,8 @@ pub(super) fn reason(error: &(dyn Error + 'static), address: &str) -> String {
         if let Some(error) = at.downcast_ref::<rustls::Error>() {
             return tls(error);
         }
-        if let Some(why) = at.downcast_ref::<io::Error>().and_then(|error| dial(error.kind())) {
-            return format!("dial tcp {address}: {why}");
+        if let Some(reason) = at.downcast_ref::<io::Error>().and_then(|error| dial(error.kind())) {
+            return format!("dial tcp {address}: {reason}");
         }
         if at.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_incomplete_message) {
             return "EOF".to_owned();
@@ -61,7 +61,7 @@ fn dial(kind: io::ErrorKind) -> Option<&'static str> {
 }
 
 fn tls(error: &rustls::Error) -> String {
-    let why = match error {
+    let reason = match error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             "certificate signed by unknown authority".to_owned()
         }
@@ -84,7 +84,7 @@ fn tls(error: &rustls::Error) -> String {
         rustls::Error::InvalidMessage(_) => return "tls: first record does not look like a TLS handshake".to_owned(),
         other => return format!("tls: {other}"),
     };
-    format!("tls: failed to verify certificate: x509: {why}")
+    format!("tls: failed to verify certificate: x509: {reason}")
 }
 
 #[cfg(test)]
@@ -92,13 +92,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lies_beneath_is_told() {
-        let told = |error: io::Error| reason(&io::Error::other(error), "10.0.0.1:443");
+    fn reports_the_underlying_error() {
+        let reported = |error: io::Error| reason(&io::Error::other(error), "10.0.0.1:443");
         let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let why = "tls: failed to verify certificate: x509: certificate signed by unknown authority";
-        assert_eq!(told(io::Error::new(io::ErrorKind::InvalidData, unknown)), why);
-        let refused = told(io::ErrorKind::ConnectionRefused.into());
-        assert_eq!(refused, "dial tcp 10.0.0.1:443: connect: connection refused");
-        assert_eq!(told(io::Error::other("something else")), "something else");
+        let cause = "tls: failed to verify certificate: x509: certificate signed by unknown authority";
+        assert_eq!(reported(io::Error::new(io::ErrorKind::InvalidData, unknown)), cause);
+        let rejected = reported(io::ErrorKind::ConnectionRefused.into());
+        assert_eq!(rejected, "dial tcp 10.0.0.1:443: connect: connection refused");
+        assert_eq!(reported(io::Error::other("something else")), "something else");
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Identities {
 
 /// The credentials presented to a webhook.
 #[derive(Default, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Shown {
+pub(super) struct ClientCredentials {
     /// A certificate and its key, as PEM.
     pub(super) certificate: Option<(Vec<u8>, Vec<u8>)>,
     /// The value of the header `Authorization`.
@@ -55,18 +55,18 @@ impl Identities {
     }
 
     /// Returns the credentials for a webhook.
-    pub(super) fn towards(&self, target: &Target) -> Result<Shown, String> {
+    pub(super) fn for_target(&self, target: &Target) -> Result<ClientCredentials, String> {
         match self.user(&target.authority()) {
-            Some(user) => shown(user, &self.base),
-            None => Ok(Shown::default()),
+            Some(user) => credentials(user, &self.base),
+            None => Ok(ClientCredentials::default()),
         }
     }
 
     /// The user for a host and port.
     fn user(&self, authority: &str) -> Option<&User> {
         let known = |name: &str| {
-            let behind = name.match_indices('.').map(|(dot, _)| format!("*{}", &name[dot..]));
-            std::iter::once(name.to_owned()).chain(behind).find_map(|name| self.users.get(&name))
+            let wildcards = name.match_indices('.').map(|(dot, _)| format!("*{}", &name[dot..]));
+            std::iter::once(name.to_owned()).chain(wildcards).find_map(|name| self.users.get(&name))
         };
         let host = authority.strip_suffix(":443");
         known(authority)
@@ -77,7 +77,7 @@ impl Identities {
 }
 
 /// Loads a user's credentials.
-fn shown(user: &User, base: &Path) -> Result<Shown, String> {
+fn credentials(user: &User, base: &Path) -> Result<ClientCredentials, String> {
     let certificate = either(&user.client_certificate_data, &user.client_certificate, base)?;
     let key = either(&user.client_key_data, &user.client_key, base)?;
     let token = match user.token.as_str() {
@@ -89,7 +89,7 @@ fn shown(user: &User, base: &Path) -> Result<Shown, String> {
         None if user.username.is_empty() && user.password.is_empty() => None,
         None => Some(format!("Basic {}", STANDARD.encode(format!("{}:{}", user.username, user.password)))),
     };
-    Ok(Shown { certificate: certificate.zip(key), authorization })
+    Ok(ClientCredentials { certificate: certificate.zip(key), authorization })
 }
 
 #[cfg(test)]
@@ -107,7 +107,7 @@ mod tests {
 
     /// The cases of upstream's `TestAuthenticationDetection`.
     #[test]
-    fn the_closest_name_counts() {
+    fn most_specific_name_wins() {
         let many = ["*.two.three.com", "*.three.com", "*.com", "*"];
         let cases: [(&[&str], &str, Option<&str>); 10] = [
             (&[], "foo.com", None),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn files_lie_beside_the_kubeconfig() {
+    fn paths_are_relative_to_the_kubeconfig() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["crt", "key", "token"] {
             std::fs::write(dir.path().join(name), format!("the {name}\n")).unwrap();
@@ -140,8 +140,8 @@ mod tests {
         let user = "{client-certificate: crt, client-key: key, tokenFile: token}";
         std::fs::write(&path, format!("users: [{{name: '*', user: {user}}}]\ncontexts: null\n")).unwrap();
         let target = Target::read(&json!({"url": "https://hook.example"})).unwrap();
-        let shown = Identities::load(&path).unwrap().towards(&target).unwrap();
-        assert_eq!(shown.certificate, Some((b"the crt\n".to_vec(), b"the key\n".to_vec())));
-        assert_eq!(shown.authorization.as_deref(), Some("Bearer the token"));
+        let credentials = Identities::load(&path).unwrap().for_target(&target).unwrap();
+        assert_eq!(credentials.certificate, Some((b"the crt\n".to_vec(), b"the key\n".to_vec())));
+        assert_eq!(credentials.authorization.as_deref(), Some("Bearer the token"));
     }
 }

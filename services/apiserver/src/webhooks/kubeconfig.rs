@@ -8,8 +8,8 @@ pub(super) use trireme_service::kubeconfig::{Cluster, Context, File, User, eithe
 pub(super) fn load<T>(path: &Path, make: impl FnOnce(File, PathBuf) -> Result<T, String>) -> Result<T, String> {
     let base = path.parent().unwrap_or(Path::new("")).to_owned();
     let text = std::fs::read(path).map_err(|error| error.to_string());
-    let made = text.and_then(|text| make(read(&text)?, base));
-    made.map_err(|why| format!("{}: {why}", path.display()))
+    let created = text.and_then(|text| make(read(&text)?, base));
+    created.map_err(|reason| format!("{}: {reason}", path.display()))
 }
 
 /// Parses a kubeconfig, rejecting unsupported features.
@@ -19,7 +19,7 @@ fn read(text: &[u8]) -> Result<File, String> {
         let (name, user) = (&named.name, &named.user);
         let wanted = [("exec", &user.exec), ("auth-provider", &user.auth_provider), ("as", &user.impersonated)];
         if let Some((field, _)) = wanted.into_iter().find(|(_, value)| value.is_some()) {
-            return Err(format!("user {name:?}: {field:?} is not supported towards webhooks"));
+            return Err(format!("user {name:?}: {field:?} is not supported for webhooks"));
         }
     }
     Ok(file)
@@ -30,8 +30,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_done_is_refused() {
-        let refused = read(b"users: [{name: a, user: {exec: {command: x}}}]");
-        assert_eq!(refused.err().unwrap(), "user \"a\": \"exec\" is not supported towards webhooks");
+    fn rejects_unsupported_fields() {
+        let rejected = read(b"users: [{name: a, user: {exec: {command: x}}}]");
+        assert_eq!(rejected.err().unwrap(), "user \"a\": \"exec\" is not supported for webhooks");
     }
 }

@@ -16,12 +16,12 @@ use super::target::ConnectionOptions;
 use super::{Clients, Identities, Target};
 
 /// The maximum number of attempts.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 /// The backoff factor and the jitter.
-const GROWTH: f64 = 1.5;
-const CHANCE: f64 = 0.2;
+const BACKOFF_FACTOR: f64 = 1.5;
+const JITTER: f64 = 0.2;
 /// The maximum backoff.
-const LONGEST: Duration = Duration::from_secs(3600);
+const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 
 /// A webhook server configured by a kubeconfig. Cheap to clone.
 #[derive(Clone)]
@@ -69,53 +69,53 @@ impl Remote {
         let target = target(cluster, &base)?;
         let identities = Identities::only(user, base);
         // Report missing files now.
-        identities.towards(&target)?;
+        identities.for_target(&target)?;
         Ok(Self { clients: clients.identified(identities), target })
     }
 
     /// Posts a body, retrying until there is a response or the attempts are exhausted.
-    pub(crate) async fn ask(&self, body: Bytes, deadline: Instant, patience: &RetryPolicy) -> Result<Bytes, String> {
-        let mut backoff = Backoff::new(patience.pause, LONGEST).with_factor(GROWTH).with_jitter(CHANCE);
-        for _ in 1..TRIES {
-            let Failure { why, passes } = match self.once(&body, deadline, patience).await {
-                Ok(answer) => return Ok(answer),
+    pub(crate) async fn call(&self, body: Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Bytes, String> {
+        let mut backoff = Backoff::new(retry.pause, MAX_BACKOFF).with_factor(BACKOFF_FACTOR).with_jitter(JITTER);
+        for _ in 1..MAX_ATTEMPTS {
+            let Failure { reason, retryable } = match self.once(&body, deadline, retry).await {
+                Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
             let next = Instant::now() + backoff.wait();
-            if !(passes || patience.always) || next >= deadline {
-                return Err(why);
+            if !(retryable || retry.always) || next >= deadline {
+                return Err(reason);
             }
             sleep_until(next).await;
         }
-        self.once(&body, deadline, patience).await.map_err(|failure| failure.why)
+        self.once(&body, deadline, retry).await.map_err(|failure| failure.reason)
     }
 
-    async fn once(&self, body: &Bytes, deadline: Instant, patience: &RetryPolicy) -> Result<Bytes, Failure> {
-        let until = deadline.min(Instant::now() + patience.once);
-        self.clients.answer(&self.target, body.clone(), until, true).await
+    async fn once(&self, body: &Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Bytes, Failure> {
+        let until = deadline.min(Instant::now() + retry.once);
+        self.clients.post_raw(&self.target, body.clone(), until, true).await
     }
 }
 
 /// Parses the `status` of a webhook's response to a review of this kind. Null counts as absent, as it does in Go.
 pub(crate) fn verdict<T: DeserializeOwned>(kind: &str, body: &[u8]) -> Result<T, String> {
-    let answer: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let is_another = answer["kind"].as_str().is_some_and(|found| !found.is_empty() && found != kind);
-    if !answer.is_object() || is_another {
-        return Err(format!("the answer is no {kind}"));
+    let response: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    let is_another = response["kind"].as_str().is_some_and(|found| !found.is_empty() && found != kind);
+    if !response.is_object() || is_another {
+        return Err(format!("the response is not a {kind}"));
     }
-    let mut answer = merge::apply(&json!({}), &answer).map_err(|error| error.to_string())?;
-    let status = answer.get_mut("status").map_or_else(|| json!({}), Value::take);
+    let mut response = merge::apply(&json!({}), &response).map_err(|error| error.to_string())?;
+    let status = response.get_mut("status").map_or_else(|| json!({}), Value::take);
     serde_json::from_value(status).map_err(|error| error.to_string())
 }
 
 fn target(cluster: Cluster, base: &Path) -> Result<Target, String> {
     if !cluster.proxy_url.is_empty() {
-        return Err("\"proxy-url\" is not supported towards webhooks".to_owned());
+        return Err("\"proxy-url\" is not supported for webhooks".to_owned());
     }
     let authorities = either(&cluster.certificate_authority_data, &cluster.certificate_authority, base)?;
     let name = Some(cluster.tls_server_name).filter(|name| !name.is_empty());
-    let manner = ConnectionOptions { plain: false, unverified: cluster.insecure_skip_tls_verify, name };
-    Target::of_server(&cluster.server, authorities.unwrap_or_default(), manner)
+    let connection = ConnectionOptions { plain: false, unverified: cluster.insecure_skip_tls_verify, name };
+    Target::of_server(&cluster.server, authorities.unwrap_or_default(), connection)
 }
 
 #[cfg(test)]
@@ -134,7 +134,7 @@ mod tests {
 
     /// The cases of upstream's `TestNewFromConfig`.
     #[test]
-    fn the_current_context_says_which_server() {
+    fn current_context_selects_the_server() {
         let cluster = |name: &str, authority: &str| {
             let server = format!("https://{name}.example.com");
             json!({"name": name, "cluster": {"server": server, "certificate-authority": authority}})
@@ -157,43 +157,43 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_is_that_of_its_review() {
+    fn verdict_must_match_the_review_kind() {
         #[derive(Debug, Default, PartialEq, Deserialize)]
         #[serde(default)]
         struct Status {
             allowed: bool,
             reason: String,
         }
-        let read = |answer: Value| verdict::<Status>("SubjectAccessReview", answer.to_string().as_bytes());
+        let read = |response: Value| verdict::<Status>("SubjectAccessReview", response.to_string().as_bytes());
         let yes = || Status { allowed: true, ..Status::default() };
-        let said = json!({"allowed": true, "reason": null});
-        assert_eq!(read(json!({"kind": "SubjectAccessReview", "status": said})), Ok(yes()));
-        assert_eq!(read(json!({"status": said})), Ok(yes()));
+        let message = json!({"allowed": true, "reason": null});
+        assert_eq!(read(json!({"kind": "SubjectAccessReview", "status": message})), Ok(yes()));
+        assert_eq!(read(json!({"status": message})), Ok(yes()));
         assert_eq!(read(json!({"status": null})), Ok(Status::default()));
         for wrong in
-            [json!({"kind": "TokenReview", "status": said}), json!({"status": "Failure"}), json!([]), json!(null)]
+            [json!({"kind": "TokenReview", "status": message}), json!({"status": "Failure"}), json!([]), json!(null)]
         {
             assert!(read(wrong.clone()).is_err(), "{wrong}");
         }
     }
 
     #[tokio::test]
-    async fn it_is_tried_five_times_at_most() {
-        let patience = RetryPolicy { once: Duration::from_secs(30), pause: Duration::from_millis(1), always: false };
-        for (code, always, well_after, calls) in
+    async fn makes_at_most_five_attempts() {
+        let retry = RetryPolicy { once: Duration::from_secs(30), pause: Duration::from_millis(1), always: false };
+        for (code, always, healthy_after, calls) in
             [(500, false, 2, 3), (500, false, 9, 5), (400, false, 2, 1), (400, true, 2, 3)]
         {
-            let asked = AtomicUsize::new(0);
-            let answer = move |_: &Value| {
-                let is_well = asked.fetch_add(1, Ordering::Relaxed) >= well_after;
-                (if is_well { 200 } else { code }, json!("well"))
+            let requested = AtomicUsize::new(0);
+            let response = move |_: &Value| {
+                let is_healthy = requested.fetch_add(1, Ordering::Relaxed) >= healthy_after;
+                (if is_healthy { 200 } else { code }, json!("well"))
             };
-            let server = Loopback::start(answer).await;
+            let server = Loopback::start(response).await;
             let remote = Remote::load(&clients(), &server.kubeconfig()).unwrap();
             let deadline = Instant::now() + Duration::from_secs(60);
-            let answer = remote.ask("{}".into(), deadline, &RetryPolicy { always, ..patience }).await;
-            assert_eq!((answer.is_ok(), server.heard().len()), (calls == 3, calls), "{code}: {answer:?}");
-            assert_eq!(server.callers(), vec!["Bearer ours"; calls], "the current context says who we are");
+            let response = remote.call("{}".into(), deadline, &RetryPolicy { always, ..retry }).await;
+            assert_eq!((response.is_ok(), server.received().len()), (calls == 3, calls), "{code}: {response:?}");
+            assert_eq!(server.callers(), vec!["Bearer ours"; calls], "the current context selects the user");
         }
     }
 }

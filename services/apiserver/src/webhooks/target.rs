@@ -22,7 +22,7 @@ pub(crate) struct Target {
     /// The trusted CAs as PEM; if empty, the system's.
     pub(super) authorities: Vec<u8>,
     /// Further settings from a kubeconfig.
-    pub(super) manner: ConnectionOptions,
+    pub(super) connection: ConnectionOptions,
 }
 
 /// Connection settings for a server that is not a webhook configured through the API.
@@ -50,7 +50,7 @@ impl Target {
                 path: clean(&text(&config["service"]["path"])),
                 service: Some(service),
                 authorities,
-                manner: ConnectionOptions::default(),
+                connection: ConnectionOptions::default(),
             });
         }
         let url = text(&config["url"]);
@@ -59,19 +59,19 @@ impl Target {
         }
         let url = Url::parse(&url).map_err(|error| format!("Unparsable URL: {error}"))?;
         let (origin, path) = (origin(&url), clean(url.path()));
-        Ok(Self { origin, path, service: None, authorities, manner: ConnectionOptions::default() })
+        Ok(Self { origin, path, service: None, authorities, connection: ConnectionOptions::default() })
     }
 
     /// Reads the `server` of a kubeconfig.
-    pub(super) fn of_server(server: &str, authorities: Vec<u8>, manner: ConnectionOptions) -> Result<Self, String> {
+    pub(super) fn of_server(server: &str, authorities: Vec<u8>, connection: ConnectionOptions) -> Result<Self, String> {
         let url = Url::parse(server).map_err(|error| format!("Unparsable URL: {error}"))?;
         let plain = match url.scheme() {
             "https" => false,
             "http" => true,
-            other => return Err(format!("nothing is posted by {other:?}")),
+            other => return Err(format!("unsupported URL scheme {other:?}")),
         };
         let (origin, path) = (origin(&url), clean(url.path()));
-        Ok(Self { origin, path, service: None, authorities, manner: ConnectionOptions { plain, ..manner } })
+        Ok(Self { origin, path, service: None, authorities, connection: ConnectionOptions { plain, ..connection } })
     }
 
     /// The host and port. The port is always included.
@@ -102,13 +102,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_a_name_in_the_cluster() {
+    fn service_maps_to_its_dns_name() {
         let target = Target::read(&json!({"service": {"namespace": "a", "name": "hook", "path": "/always//deny/"}}));
         let target = target.unwrap();
         assert_eq!((target.origin.as_str(), target.path.as_str()), ("https://hook.a.svc:443", "/always/deny"));
         let target = Target::read(&json!({"url": "https://hook.example:8443", "caBundle": "Cg=="})).unwrap();
         assert_eq!((target.origin.as_str(), target.path.as_str()), ("https://hook.example:8443", "/"));
-        assert!(target.authorities.is_empty(), "blanks are nobody");
+        assert!(target.authorities.is_empty(), "whitespace is an empty bundle");
         for (url, authority) in
             [("https://[::1]/a", "[::1]:443"), ("https://[::1]:8443/a", "[::1]:8443"), ("https://a.b", "a.b:443")]
         {

@@ -13,13 +13,13 @@ use crate::contract::user::{service_account_groups, service_account_name};
 
 /// The authorizer that expressions query.
 struct Access {
-    judge: Decider,
+    decider: Decider,
     caller: UserInfo,
 }
 
 /// `authorizer`, and `authorizer.requestResource`, which is scoped to the request's resource.
-pub(super) fn values(judge: &Decider, attributes: &Attributes<'_>) -> [Value; 2] {
-    let access = Access { judge: judge.clone(), caller: attributes.context.user.clone() };
+pub(super) fn values(decider: &Decider, attributes: &Attributes<'_>) -> [Value; 2] {
+    let access = Access { decider: decider.clone(), caller: attributes.context.user.clone() };
     let access: Arc<dyn cel::Authorizer> = Arc::new(access);
     let about = Question {
         group: attributes.kind.group.clone(),
@@ -39,23 +39,23 @@ impl fmt::Debug for Access {
 }
 
 impl cel::Authorizer for Access {
-    fn authorize(&self, question: &Question) -> Answer {
-        let selectors = Selectors::parse(&question.field_selector, &question.label_selector);
-        let asked = match &question.path {
-            Some(path) => auth::Attributes::path(&question.verb, path),
+    fn authorize(&self, check: &Question) -> Answer {
+        let selectors = Selectors::parse(&check.field_selector, &check.label_selector);
+        let requested = match &check.path {
+            Some(path) => auth::Attributes::path(&check.verb, path),
             None => auth::Attributes {
-                subresource: &question.subresource,
-                ..auth::Attributes::resource(&question.verb, &question.group, &question.resource)
-                    .named(&question.namespace, &question.name)
+                subresource: &check.subresource,
+                ..auth::Attributes::resource(&check.verb, &check.group, &check.resource)
+                    .named(&check.namespace, &check.name)
                     .selecting(&selectors)
             },
         };
-        let account = question.service_account.as_ref().map(|(namespace, name)| UserInfo {
+        let account = check.service_account.as_ref().map(|(namespace, name)| UserInfo {
             name: service_account_name(namespace, name),
             groups: service_account_groups(namespace),
             ..UserInfo::default()
         });
-        let decision = self.judge.authorize(account.as_ref().unwrap_or(&self.caller), &asked);
+        let decision = self.decider.authorize(account.as_ref().unwrap_or(&self.caller), &requested);
         Answer { allowed: decision.allowed(), reason: decision.reason, error: decision.error }
     }
 }

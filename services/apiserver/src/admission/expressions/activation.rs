@@ -10,12 +10,12 @@ use super::access;
 use crate::admission::Attributes;
 use crate::admission::matching::Matched;
 use crate::admission::request::Request;
-use crate::admission::versioned::{Seen, Shown};
+use crate::admission::versioned::{VersionedObject, VersionedObjects};
 use crate::auth::{Authorizer, Decider};
 
 /// The variables available to expressions. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::admission) struct Given {
+pub(in crate::admission) struct Activation {
     object: Value,
     old: Value,
     request: Value,
@@ -24,7 +24,7 @@ pub(in crate::admission) struct Given {
     /// `authorizer` and `authorizer.requestResource`.
     access: Option<[Value; 2]>,
     /// The authorizer behind them.
-    judge: Decider,
+    decider: Decider,
     /// The request's deadline.
     deadline: Instant,
     interrupt: Interrupt,
@@ -32,25 +32,25 @@ pub(in crate::admission) struct Given {
 
 // === impl Given ===
 
-impl Given {
+impl Activation {
     /// The variables for match conditions. The objects are of `kind`, and the request refers to the resource that the
     /// client named.
     pub(in crate::admission) fn new(
         attributes: &Attributes<'_>,
         kind: &GroupVersionKind,
-        seen: &Seen<'_>,
+        seen: &VersionedObjects<'_>,
         authorizer: &Authorizer,
     ) -> Self {
-        let judge = authorizer.judge();
-        let value = |object: &Option<Shown<'_>>| object.as_deref().map_or(Value::Null, from_json);
+        let decider = authorizer.decider();
+        let value = |object: &Option<VersionedObject<'_>>| object.as_deref().map_or(Value::Null, from_json);
         Self {
             object: value(&seen.object),
             old: value(&seen.old),
             request: request(attributes, attributes.kind, kind),
             namespace: Value::Null,
             params: Value::Null,
-            access: Some(access::values(&judge, attributes)),
-            judge,
+            access: Some(access::values(&decider, attributes)),
+            decider,
             deadline: attributes.context.deadline,
             interrupt: attributes.context.interrupt(),
         }
@@ -63,7 +63,7 @@ impl Given {
 
     /// Adds the variables for validations and mutations: the object's namespace, and the request in terms of the
     /// resource that the policy named.
-    pub(in crate::admission) fn judged(
+    pub(in crate::admission) fn with_object_state(
         &self,
         attributes: &Attributes<'_>,
         matched: &Matched,
@@ -90,7 +90,7 @@ impl Given {
     /// Repeats an evaluation that uses these variables, or a copy of them, until no authorization webhook call is
     /// pending.
     pub(in crate::admission) async fn settle<T>(&self, evaluate: impl FnMut() -> T) -> T {
-        self.judge.settle(self.deadline, evaluate).await
+        self.decider.settle(self.deadline, evaluate).await
     }
 
     /// The cost limit for one expression, bounded by the request's deadline.

@@ -7,26 +7,26 @@ use trireme_cel::{Meter, Type, Value, limit};
 use trireme_kinds::admission::Names;
 use trireme_machinery::field;
 
-use super::{Compiled, Given, Round, Variable};
+use super::{Activation, Compiled, Evaluator, Variable};
 
 /// The match conditions of one webhook or policy.
 #[derive(Debug, Default)]
 pub(in crate::admission) struct Conditions {
     conditions: Vec<Compiled>,
     /// Whether an error counts as no match.
-    may_fail: bool,
+    fail_open: bool,
 }
 
 // === impl Conditions ===
 
 impl Conditions {
-    /// Reads `matchConditions`. `may_fail`: whether the `failurePolicy` is Ignore.
-    pub(in crate::admission) fn read(conditions: &Json, names: &Names, may_fail: bool) -> Self {
+    /// Reads `matchConditions`. `fail_open`: whether the `failurePolicy` is Ignore.
+    pub(in crate::admission) fn read(conditions: &Json, names: &Names, fail_open: bool) -> Self {
         let conditions = conditions.as_array().into_iter().flatten();
         let compile = |condition: &Json| {
             Compiled::new(names, condition["expression"].as_str().unwrap_or_default(), &[Type::Bool])
         };
-        Self { conditions: conditions.map(compile).collect(), may_fail }
+        Self { conditions: conditions.map(compile).collect(), fail_open }
     }
 
     /// Whether there are no conditions.
@@ -36,17 +36,21 @@ impl Conditions {
 
     /// Whether all conditions are true. A false condition takes precedence over errors in others. Returns those errors
     /// unless they are ignored.
-    pub(in crate::admission) fn hold(&self, given: &Given, variables: &Arc<[Variable]>) -> Result<bool, String> {
+    pub(in crate::admission) fn hold(
+        &self,
+        activation: &Activation,
+        variables: &Arc<[Variable]>,
+    ) -> Result<bool, String> {
         if self.is_empty() {
             return Ok(true);
         }
-        let mut round = Round::new(given.clone(), variables, Meter::new(limit::MATCH_CONDITIONS));
+        let mut evaluator = Evaluator::new(activation.clone(), variables, Meter::new(limit::MATCH_CONDITIONS));
         let mut failed = Vec::new();
         for condition in &self.conditions {
-            match round.value(condition) {
+            match evaluator.value(condition) {
                 Ok(Ok(Value::Bool(false))) => return Ok(false),
                 Ok(Ok(_)) => {}
-                Ok(Err(why)) => failed.push(why),
+                Ok(Err(reason)) => failed.push(reason),
                 Err(spent) => {
                     failed = vec![spent.to_string()];
                     break;
@@ -55,7 +59,7 @@ impl Conditions {
         }
         match failed.as_slice() {
             [] => Ok(true),
-            _ if self.may_fail => Ok(false),
+            _ if self.fail_open => Ok(false),
             failed => Err(field::aggregate(failed)),
         }
     }

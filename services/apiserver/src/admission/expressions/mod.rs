@@ -7,12 +7,12 @@ mod access;
 mod activation;
 mod compiled;
 mod conditions;
-mod round;
+mod evaluator;
 
-pub(super) use activation::Given;
+pub(super) use activation::Activation;
 pub(super) use compiled::{Compiled, Variable};
 pub(super) use conditions::Conditions;
-pub(super) use round::{Round, Spent};
+pub(super) use evaluator::{BudgetExceeded, Evaluator};
 
 #[cfg(test)]
 mod tests;

@@ -5,8 +5,8 @@ use trireme_cel::{Meter, Type, Value, limit};
 use trireme_kinds::admission::Names;
 
 use super::*;
-use crate::admission::testing::{Behind, Write, authorizer};
-use crate::admission::versioned::{Seen, Shown};
+use crate::admission::testing::{FakeStore, Write, authorizer};
+use crate::admission::versioned::{VersionedObject, VersionedObjects};
 use crate::auth::authorizer::{Link, Member};
 use crate::auth::configuration::{ConnectionInfo, Hook};
 use crate::auth::testing::Objects;
@@ -16,8 +16,8 @@ use crate::webhooks::Clients;
 use crate::webhooks::testing::Loopback;
 
 /// The expression variables for a write.
-fn given(write: &mut Write) -> Given {
-    let behind = Behind::seen(vec![
+fn activation_of(write: &mut Write) -> Activation {
+    let store = FakeStore::seen(vec![
         json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "look"},
             "rules": [{"apiGroups": [""], "resources": ["endpoints"], "verbs": ["create"]}]}),
         json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "look"},
@@ -25,8 +25,8 @@ fn given(write: &mut Write) -> Given {
             "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "alice"}]}),
     ]);
     let attributes = write.attributes();
-    let seen = Seen { object: Some(Shown::Own(attributes.object())), old: None };
-    Given::new(&attributes, &attributes.gvk(), &seen, &authorizer(&behind))
+    let seen = VersionedObjects { object: Some(VersionedObject::Own(attributes.object())), old: None };
+    Activation::new(&attributes, &attributes.gvk(), &seen, &authorizer(&store))
 }
 
 fn endpoints() -> Write {
@@ -38,13 +38,13 @@ fn endpoints() -> Write {
 /// Evaluates an expression with the variable `x` and this cost budget.
 fn run(variable: &str, expression: &str, budget: u64) -> Result<Value, String> {
     let (variables, names) = Variable::list(&json!([{"name": "x", "expression": variable}]), Names::new(false));
-    let mut round = Round::new(given(&mut endpoints()), &variables, Meter::new(budget));
-    round.value(&Compiled::new(&names, expression, &[Type::Bool])).map_err(|spent| spent.to_string())?
+    let mut evaluator = Evaluator::new(activation_of(&mut endpoints()), &variables, Meter::new(budget));
+    evaluator.value(&Compiled::new(&names, expression, &[Type::Bool])).map_err(|spent| spent.to_string())?
 }
 
 /// The cases of upstream's `TestCompositedPolicies`, with their costs.
 #[test]
-fn variables_are_computed_when_they_are_asked_for_and_paid_once() {
+fn variables_are_lazy_and_charged_once() {
     let name = "object.metadata.name";
     for (variable, expression, budget) in [
         (name, "variables.x == 'endpoints1'", limit::REQUEST),
@@ -57,7 +57,7 @@ fn variables_are_computed_when_they_are_asked_for_and_paid_once() {
         assert!(matches!(value, Ok(Value::Bool(true))), "{expression}: {value:?}");
     }
     let spent = "validation failed due to running out of cost budget, no further validation rules will be run";
-    for (variable, expression, budget, why) in [
+    for (variable, expression, budget, reason) in [
         (
             "1 == '1'",
             "variables.x == 'y'",
@@ -79,50 +79,50 @@ fn variables_are_computed_when_they_are_asked_for_and_paid_once() {
             "no matching overload for '_[_]' applied to '(list(int), string)'",
         ),
     ] {
-        let refused = run(variable, expression, budget).unwrap_err();
-        assert!(refused.contains(why), "{expression}: {refused}");
+        let rejected = run(variable, expression, budget).unwrap_err();
+        assert!(rejected.contains(reason), "{expression}: {rejected}");
     }
 }
 
 #[test]
-fn no_chain_of_variables_is_too_long() {
+fn evaluates_long_variable_chains() {
     let variable = |n: usize| match n {
         0 => json!({"name": "v0", "expression": "1"}),
         n => json!({"name": format!("v{n}"), "expression": format!("variables.v{} + 1", n - 1)}),
     };
     let (variables, names) = Variable::list(&(0..1000).map(variable).collect(), Names::new(false));
-    let mut round = Round::new(given(&mut endpoints()), &variables, Meter::new(limit::REQUEST));
-    let value = round.value(&Compiled::new(&names, "variables.v999 == 1000", &[Type::Bool]));
+    let mut evaluator = Evaluator::new(activation_of(&mut endpoints()), &variables, Meter::new(limit::REQUEST));
+    let value = evaluator.value(&Compiled::new(&names, "variables.v999 == 1000", &[Type::Bool]));
     assert!(matches!(value, Ok(Ok(Value::Bool(true)))), "{value:?}");
 }
 
 /// Based on upstream's `TestMatcher`: a false condition wins, and errors count only if there is none.
 #[test]
 fn conditions_skip_or_fail() {
-    let given = given(&mut endpoints());
-    let held = |expressions: &[&str], may_fail: bool| {
+    let activation = activation_of(&mut endpoints());
+    let held = |expressions: &[&str], fail_open: bool| {
         let conditions = expressions.iter().map(|text| json!({"name": "c", "expression": text})).collect();
-        let conditions = Conditions::read(&conditions, &Names::new(false).with_authorizer(), may_fail);
-        conditions.hold(&given, &Arc::default())
+        let conditions = Conditions::read(&conditions, &Names::new(false).with_authorizer(), fail_open);
+        conditions.hold(&activation, &Arc::default())
     };
     let wrong = "object.nope == 1";
     assert_eq!(held(&[], false), Ok(true));
     assert_eq!(held(&["true", "request.operation == 'CREATE'"], false), Ok(true));
     assert_eq!(held(&["true", wrong, "false", wrong], false), Ok(false));
     assert_eq!(held(&["true", wrong], true), Ok(false));
-    let why = "expression 'object.nope == 1' resulted in error: no such key: nope";
-    assert_eq!(held(&["true", wrong, wrong], false), Err(why.to_owned()));
+    let reason = "expression 'object.nope == 1' resulted in error: no such key: nope";
+    assert_eq!(held(&["true", wrong, wrong], false), Err(reason.to_owned()));
     let other = "object.none == 1";
-    let told = format!("[{why}, expression 'object.none == 1' resulted in error: no such key: none]");
-    assert_eq!(held(&[wrong, other], false), Err(told));
+    let reported = format!("[{reason}, expression 'object.none == 1' resulted in error: no such key: none]");
+    assert_eq!(held(&[wrong, other], false), Err(reported));
 }
 
 /// The authorizer checks of upstream's `TestCondition`.
 #[test]
-fn the_authorizer_answers_for_the_caller() {
+fn authorizer_checks_the_caller() {
     let mut write = endpoints();
     write.context.user = UserInfo::new("alice", &[]);
-    let given = given(&mut write);
+    let activation = activation_of(&mut write);
     let names = Names::new(false).with_authorizer();
     for (expression, expected) in [
         ("authorizer.group('').resource('endpoints').check('create').allowed()", true),
@@ -133,41 +133,42 @@ fn the_authorizer_answers_for_the_caller() {
         ("authorizer.path('/healthz').check('get').allowed()", false),
         ("authorizer.serviceAccount('a', 'b').group('').resource('endpoints').check('create').allowed()", false),
     ] {
-        let mut round = Round::new(given.clone(), &Arc::default(), Meter::new(limit::REQUEST));
-        let value = round.value(&Compiled::new(&names, expression, &[Type::Bool])).unwrap();
+        let mut evaluator = Evaluator::new(activation.clone(), &Arc::default(), Meter::new(limit::REQUEST));
+        let value = evaluator.value(&Compiled::new(&names, expression, &[Type::Bool])).unwrap();
         assert!(matches!(value, Ok(Value::Bool(value)) if value == expected), "{expression}: {value:?}");
     }
 }
 
 /// An expression cannot block, so it is evaluated again once the webhook has responded.
 #[tokio::test]
-async fn a_webhook_is_asked_what_an_expression_asks() {
+async fn authorizer_checks_reach_the_webhook() {
     let server = Loopback::start(|review| {
         let verb = &review["spec"]["resourceAttributes"]["verb"];
         (200, json!({"status": {"allowed": verb == "list"}}))
     })
     .await;
-    let place = ConnectionInfo { kube_config_file: Some(server.kubeconfig()), ..ConnectionInfo::default() };
+    let location = ConnectionInfo { kube_config_file: Some(server.kubeconfig()), ..ConnectionInfo::default() };
     let hook = Hook {
         timeout: std::time::Duration::from_secs(30).into(),
         subject_access_review_version: "v1".to_owned(),
-        connection_info: place,
+        connection_info: location,
         ..Hook::default()
     };
     let webhook = Webhook::new("judge", &hook, &Clients::new(Objects::of(Vec::new()))).unwrap();
-    let authorizer = authorizer(&Behind::seen(vec![]));
+    let authorizer = authorizer(&FakeStore::seen(vec![]));
     authorizer.replace(vec![Link { name: "judge".to_owned(), member: Member::Webhook(Arc::new(webhook)) }]);
     let mut write = endpoints();
     write.context.user = UserInfo::new("alice", &[]);
     let attributes = write.attributes();
-    let given = Given::new(&attributes, &attributes.gvk(), &Seen { object: None, old: None }, &authorizer);
+    let activation =
+        Activation::new(&attributes, &attributes.gvk(), &VersionedObjects { object: None, old: None }, &authorizer);
     let check = |verb: &str| format!("authorizer.requestResource.check('{verb}').allowed()");
     let either = format!("{} || {}", check("get"), check("list"));
     let either = Compiled::new(&Names::new(false).with_authorizer(), &either, &[Type::Bool]);
-    let evaluate = || Round::new(given.clone(), &Arc::default(), Meter::new(limit::REQUEST)).value(&either);
-    let value = given.settle(evaluate).await;
+    let evaluate = || Evaluator::new(activation.clone(), &Arc::default(), Meter::new(limit::REQUEST)).value(&either);
+    let value = activation.settle(evaluate).await;
     assert!(matches!(value, Ok(Ok(Value::Bool(true)))), "{value:?}");
-    assert_eq!(server.heard().len(), 2);
+    assert_eq!(server.received().len(), 2);
 }
 
 /// As upstream's `ContextEval` with an expired context.
@@ -175,8 +176,8 @@ async fn a_webhook_is_asked_what_an_expression_asks() {
 fn nothing_is_evaluated_after_the_deadline() {
     let mut write = endpoints();
     write.context.deadline = tokio::time::Instant::now();
-    let mut round = Round::new(given(&mut write), &Arc::default(), Meter::new(limit::REQUEST));
-    let value = round.value(&Compiled::new(&Names::new(false), "true", &[Type::Bool])).unwrap();
-    let why = "expression 'true' resulted in error: operation interrupted: context deadline exceeded";
-    assert_eq!(value.unwrap_err(), why);
+    let mut evaluator = Evaluator::new(activation_of(&mut write), &Arc::default(), Meter::new(limit::REQUEST));
+    let value = evaluator.value(&Compiled::new(&Names::new(false), "true", &[Type::Bool])).unwrap();
+    let reason = "expression 'true' resulted in error: operation interrupted: context deadline exceeded";
+    assert_eq!(value.unwrap_err(), reason);
 }

@@ -115,7 +115,7 @@ impl Criteria {
     }
 
     fn find(&self, rules: &[Rule], attributes: &Attributes<'_>, kinds: &Registry) -> Option<Arc<Kind>> {
-        if rules.iter().any(|rule| rule.means(attributes, attributes.kind)) {
+        if rules.iter().any(|rule| rule.matches(attributes, attributes.kind)) {
             return Some(attributes.kind.clone());
         }
         if !self.equivalent || rules.is_empty() {
@@ -125,8 +125,8 @@ impl Criteria {
         let subresource = attributes.subresource;
         let serves = |kind: &&Arc<Kind>| subresource.is_empty() || kind.subresource(subresource).is_some();
         let equivalents: Vec<&Arc<Kind>> = kinds.equivalents(attributes.kind).filter(serves).collect();
-        let meant = |rule: &Rule| equivalents.iter().copied().find(|kind| rule.means(attributes, kind));
-        rules.iter().find_map(meant).cloned()
+        let matched = |rule: &Rule| equivalents.iter().copied().find(|kind| rule.matches(attributes, kind));
+        rules.iter().find_map(matched).cloned()
     }
 
     fn selects_object(&self, attributes: &Attributes<'_>) -> bool {

@@ -52,7 +52,7 @@ impl Rule {
     }
 
     /// Whether the rule matches the write as one of `kind`, which is the requested kind or an equivalent one.
-    pub(super) fn means(&self, attributes: &Attributes<'_>, kind: &Kind) -> bool {
+    pub(super) fn matches(&self, attributes: &Attributes<'_>, kind: &Kind) -> bool {
         let name = attributes.object_name();
         self.has_scope(attributes)
             && self.has_operation(attributes.operation)
@@ -76,8 +76,8 @@ impl Rule {
     }
 }
 
-fn any(known: &[String], asked: &str) -> bool {
-    known.iter().any(|known| known == "*" || known == asked)
+fn any(known: &[String], requested: &str) -> bool {
+    known.iter().any(|known| known == "*" || known == requested)
 }
 
 /// Whether a pattern such as `pods/exec` matches a resource and subresource.
@@ -92,16 +92,16 @@ mod tests {
 
     /// The examples in the documentation of `RuleWithOperations`.
     #[test]
-    fn resources_and_subresources_are_named_apart() {
-        let told = |rule: &str| {
+    fn distinguishes_resources_from_subresources() {
+        let reported = |rule: &str| {
             [("pods", ""), ("pods", "log"), ("services", ""), ("services", "status")]
                 .map(|(resource, subresource)| names(rule, resource, subresource))
         };
-        assert_eq!(told("pods"), [true, false, false, false]);
-        assert_eq!(told("pods/log"), [false, true, false, false]);
-        assert_eq!(told("*"), [true, false, true, false]);
-        assert_eq!(told("pods/*"), [true, true, false, false]);
-        assert_eq!(told("*/status"), [false, false, false, true]);
-        assert_eq!(told("*/*"), [true; 4]);
+        assert_eq!(reported("pods"), [true, false, false, false]);
+        assert_eq!(reported("pods/log"), [false, true, false, false]);
+        assert_eq!(reported("*"), [true, false, true, false]);
+        assert_eq!(reported("pods/*"), [true, true, false, false]);
+        assert_eq!(reported("*/status"), [false, false, false, true]);
+        assert_eq!(reported("*/*"), [true; 4]);
     }
 }

@@ -1,6 +1,6 @@
 use serde_json::json;
 
-use super::super::testing::Behind;
+use super::super::testing::FakeStore;
 use super::super::{Reinvocation, Versions};
 use super::*;
 use crate::contract::{Context, RequestInfo, UserInfo};
@@ -27,8 +27,8 @@ async fn meant(criteria: Value, mut write: Write) -> Option<String> {
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": {"env": "test"}}});
     let kind =
         |group: &str, version: &str, resource: &str| Registry::builtin().by_resource(group, version, resource).unwrap();
-    let behind = Behind::seen(vec![namespace]);
-    let matcher = Matcher::new(behind.clone(), Namespaces::new(behind, kind("", "v1", "namespaces")));
+    let store = FakeStore::seen(vec![namespace]);
+    let matcher = Matcher::new(store.clone(), Namespaces::new(store, kind("", "v1", "namespaces")));
     let context = Context::new(RequestInfo::default(), UserInfo::default());
     let kind = kind(write.group, write.version, write.resource);
     let attributes = Attributes {
@@ -54,7 +54,7 @@ fn rule(group: &str, version: &str, resource: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_resource_is_meant_by_each_of_its_names() {
+async fn matches_equivalent_resources() {
     let scalers = || create("autoscaling", "v1", "horizontalpodautoscalers");
     let criteria =
         |policy: &str| json!({"matchPolicy": policy, "rules": [rule("autoscaling", "v2", "horizontalpodautoscalers")]});
@@ -70,7 +70,7 @@ async fn a_resource_is_meant_by_each_of_its_names() {
 }
 
 #[tokio::test]
-async fn scopes_tell_cluster_and_namespaces_apart() {
+async fn distinguishes_cluster_and_namespaced_scope() {
     let scoped = |scope: &str| {
         let mut rule = rule("*", "*", "*");
         rule["scope"] = json!(scope);
@@ -89,7 +89,7 @@ async fn scopes_tell_cluster_and_namespaces_apart() {
 }
 
 #[tokio::test]
-async fn labels_select() {
+async fn matches_label_selectors() {
     let selects = |key: &str, label: &str, value: &str| json!({"rules": [rule("", "v1", "*")], key: {"matchLabels": {label: value}}});
     let pod = || create("", "v1", "pods");
     assert!(meant(selects("namespaceSelector", "env", "test"), pod()).await.is_some());
@@ -104,7 +104,7 @@ async fn labels_select() {
 }
 
 #[tokio::test]
-async fn a_policy_without_rules_means_everything_but_what_it_excludes() {
+async fn policy_without_rules_matches_all_but_exclusions() {
     let everything = Criteria::of_policy(&json!({})).unwrap();
     assert!(everything.all_without_rules && !Criteria::of_webhook(&json!({})).unwrap().all_without_rules);
     assert!(meant(json!({}), create("", "v1", "pods")).await.is_none(), "a webhook without rules means nothing");

@@ -15,7 +15,7 @@ pub(super) fn app_armor(pod: &Pod<'_>) -> Option<Violation> {
     let allowed = |value: &Value| matches!(value.as_str(), Some("RuntimeDefault" | "Localhost"));
     let (on_pod, names, values) = bad_field(pod.spec, "/appArmorProfile/type", allowed, text);
     let mut values: Vec<String> = values.into_iter().collect();
-    let mut who: Vec<String> = setters(on_pod, &names).into_iter().collect();
+    let mut subjects: Vec<String> = setters(on_pod, &names).into_iter().collect();
     let annotations = pod.meta["annotations"].as_object().into_iter().flatten();
     let bad: Vec<String> = annotations
         .filter(|(key, _)| key.starts_with(APP_ARMOR_ANNOTATION))
@@ -24,14 +24,14 @@ pub(super) fn app_armor(pod: &Pod<'_>) -> Option<Violation> {
         .map(|(key, value)| format!("{key}={}", go::quote(value)))
         .collect();
     if !bad.is_empty() {
-        who.push(plural(bad.len(), "annotation", "annotations").to_owned());
+        subjects.push(plural(bad.len(), "annotation", "annotations").to_owned());
         values.extend(bad);
     }
-    if who.is_empty() {
+    if subjects.is_empty() {
         return None;
     }
     let reason = plural(values.len(), "forbidden AppArmor profile", "forbidden AppArmor profiles");
-    let detail = format!("{} must not set AppArmor profile type to {}", who.join(" and "), quoted(values));
+    let detail = format!("{} must not set AppArmor profile type to {}", subjects.join(" and "), quoted(values));
     Violation::new(reason, detail)
 }
 
@@ -177,7 +177,7 @@ pub(super) fn se_linux(pod: &Pod<'_>) -> Option<Violation> {
     };
     let on_pod = bad(pod.spec);
     let names = named(pod.spec, &mut bad);
-    let who = setters(on_pod, &names)?;
+    let subjects = setters(on_pod, &names)?;
     let mut what = Vec::new();
     if !types.is_empty() {
         what.push(format!("{} {}", plural(types.len(), "type", "types"), quoted(types)));
@@ -188,7 +188,10 @@ pub(super) fn se_linux(pod: &Pod<'_>) -> Option<Violation> {
     if role {
         what.push("role may not be set".to_owned());
     }
-    Violation::new("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", what.join("; ")))
+    Violation::new(
+        "seLinuxOptions",
+        format!("{subjects} set forbidden securityContext.seLinuxOptions: {}", what.join("; ")),
+    )
 }
 
 /// Whether a seccomp profile confines the container.
@@ -201,10 +204,10 @@ pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
         return seccomp_annotations(pod);
     }
     let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", confines, text);
-    let who = setters(on_pod, &names)?;
+    let subjects = setters(on_pod, &names)?;
     Violation::new(
         "seccompProfile",
-        format!("{who} must not set securityContext.seccompProfile.type to {}", quoted(values)),
+        format!("{subjects} must not set securityContext.seccompProfile.type to {}", quoted(values)),
     )
 }
 
@@ -258,6 +261,6 @@ pub(super) fn sysctls(pod: &Pod<'_>) -> Option<Violation> {
 
 pub(super) fn windows_host_process(pod: &Pod<'_>) -> Option<Violation> {
     let set = |holder: &Value| holder["securityContext"]["windowsOptions"]["hostProcess"] == true;
-    let who = setters(set(pod.spec), &named(pod.spec, set))?;
-    Violation::new("hostProcess", format!("{who} must not set securityContext.windowsOptions.hostProcess=true"))
+    let subjects = setters(set(pod.spec), &named(pod.spec, set))?;
+    Violation::new("hostProcess", format!("{subjects} must not set securityContext.windowsOptions.hostProcess=true"))
 }

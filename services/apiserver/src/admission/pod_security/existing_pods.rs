@@ -12,19 +12,19 @@ use super::standard::Policy;
 use crate::contract::Stored;
 
 /// The maximum number of Pods to check, and the time limit.
-const MOST: usize = 3000;
-const LONGEST: Duration = Duration::from_secs(1);
+const MAX_PODS: usize = 3000;
+const TIME_LIMIT: Duration = Duration::from_secs(1);
 /// Yield to other tasks after this many Pods.
-const TURN: usize = 64;
+const YIELD_EVERY: usize = 64;
 
 /// The warnings about a namespace's `pods`, which are sorted by name, for a request that expires at `deadline`.
 pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Stored>], deadline: Instant) -> Vec<String> {
     let now = Instant::now();
-    let until = now + (deadline.saturating_duration_since(now) / 2).min(LONGEST);
+    let until = now + (deadline.saturating_duration_since(now) / 2).min(TIME_LIMIT);
     let mut checked = 0_usize;
     // For each violation: the first Pod that has it, and the number of such Pods.
     let mut found: BTreeMap<String, (&str, usize)> = BTreeMap::new();
-    for pod in pods.iter().take(MOST) {
+    for pod in pods.iter().take(MAX_PODS) {
         let value = pod.value();
         let reasons = policy.reasons(&value["metadata"], &value["spec"]);
         if !reasons.is_empty() {
@@ -34,7 +34,7 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
         if Instant::now() >= until {
             break;
         }
-        if checked.is_multiple_of(TURN) {
+        if checked.is_multiple_of(YIELD_EVERY) {
             yield_now().await;
         }
     }
@@ -51,13 +51,13 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
             "existing pods in namespace {namespace} violate the new PodSecurity enforce level \"{policy}\""
         ));
     }
-    let tell = |(reasons, (first, count)): (String, (&str, usize))| match count {
+    let format_warning = |(reasons, (first, count)): (String, (&str, usize))| match count {
         1 => format!("{first}: {reasons}"),
         2 => format!("{first} (and 1 other pod): {reasons}"),
         _ => format!("{first} (and {} other pods): {reasons}", count - 1),
     };
-    let mut told: Vec<String> = found.into_iter().map(tell).collect();
-    told.sort();
-    warnings.extend(told);
+    let mut reported: Vec<String> = found.into_iter().map(format_warning).collect();
+    reported.sort();
+    warnings.extend(reported);
     warnings
 }

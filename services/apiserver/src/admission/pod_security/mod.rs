@@ -49,7 +49,7 @@ impl PodSecurity {
     }
 
     /// Validates a namespace's labels. Tightening enforcement returns warnings about existing Pods.
-    async fn judge_namespace(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
+    async fn validate_namespace(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let read = |object: &Value| Policies::read(|key| meta::label(object, key), self.settings.defaults);
         let ((policies, errors), before) = (read(attributes.object()), attributes.old.map(read));
         // Existing errors are tolerated, so that the object can still be updated.
@@ -75,13 +75,13 @@ impl PodSecurity {
 
 /// The metadata and spec of a Pod, or of an object's Pod template.
 fn template<'a>(kind: &Kind, object: &'a Value) -> Option<(&'a Value, &'a Value)> {
-    let pod = tree::get(object, pod::way(&kind.group, &kind.plural)?)?;
+    let pod = tree::get(object, pod::pod_path(&kind.group, &kind.plural)?)?;
     Some((&pod["metadata"], pod.get("spec")?))
 }
 
 /// Whether an update changes a Pod's images or adds containers. The standards ignore all other mutable fields, so a Pod
 /// that predates the policy can still be updated.
-fn brings_images(new: &Value, old: &Value) -> bool {
+fn changes_images(new: &Value, old: &Value) -> bool {
     let differs = |list: &str| {
         let (new, old) = (items(&new[list]), items(&old[list]));
         new.map(|container| &container["image"]).ne(old.map(|container| &container["image"]))
@@ -112,7 +112,7 @@ impl Plugin for PodSecurity {
             return Ok(());
         }
         if attributes.is("", "namespaces") {
-            return self.judge_namespace(attributes).await;
+            return self.validate_namespace(attributes).await;
         }
         let sub = attributes.subresource;
         let is_pod = attributes.kind.group.is_empty() && attributes.kind.plural == "pods";
@@ -121,51 +121,54 @@ impl Plugin for PodSecurity {
             return Ok(());
         }
         let Some((meta, spec)) = template(attributes.kind, attributes.object()) else { return Ok(()) };
-        if let Some(why) = self.settings.exemption(attributes, spec) {
-            attributes.context.annotate("pod-security.kubernetes.io/exempt", why);
+        if let Some(reason) = self.settings.exemption(attributes, spec) {
+            attributes.context.annotate("pod-security.kubernetes.io/exempt", reason);
             return Ok(());
         }
         let before = attributes.old.and_then(|old| template(attributes.kind, old));
-        if is_pod && before.is_some_and(|(_, old)| !brings_images(spec, old)) {
+        if is_pod && before.is_some_and(|(_, old)| !changes_images(spec, old)) {
             return Ok(());
         }
         let policies = match self.policies(attributes.namespace).await {
             Ok(policies) => policies,
-            Err(why) => {
+            Err(reason) => {
                 let failed = format!("failed to lookup namespace {}", quote(attributes.namespace));
                 if is_pod {
                     tracing::warn!(
                         namespace = attributes.namespace,
-                        why = why.message,
+                        reason = reason.message,
                         "PodSecurity failed to get the namespace"
                     );
                     return Err(Status::internal(failed));
                 }
                 // This path only warns and audits, so ignoring the error bypasses no enforcement.
-                attributes.context.annotate("pod-security.kubernetes.io/error", format!("{failed}: {}", why.message));
+                attributes
+                    .context
+                    .annotate("pod-security.kubernetes.io/error", format!("{failed}: {}", reason.message));
                 return Ok(());
             }
         };
-        let mut judged = Ok(());
+        let mut result = Ok(());
         if is_pod {
             let policy = &policies.enforce;
             attributes.context.annotate("pod-security.kubernetes.io/enforce-policy", policy.to_string());
-            let refused = |why: String| attributes.forbidden(format!("violates PodSecurity \"{policy}\": {why}"));
-            judged = policy.check(meta, spec).map_err(refused);
+            let rejected =
+                |reason: String| attributes.forbidden(format!("violates PodSecurity \"{policy}\": {reason}"));
+            result = policy.check(meta, spec).map_err(rejected);
         }
         // Rejected Pods are audited too.
-        if let Err(why) = policies.audit.check(meta, spec) {
+        if let Err(reason) = policies.audit.check(meta, spec) {
             let policy = &policies.audit;
-            let text = format!("would violate PodSecurity \"{policy}\": {why}");
+            let text = format!("would violate PodSecurity \"{policy}\": {reason}");
             attributes.context.annotate("pod-security.kubernetes.io/audit-violations", text);
         }
-        judged?;
+        result?;
         // Do not warn about a violation that was, or would be, rejected.
         if !(is_pod && policies.warn == policies.enforce)
-            && let Err(why) = policies.warn.check(meta, spec)
+            && let Err(reason) = policies.warn.check(meta, spec)
         {
             let policy = &policies.warn;
-            attributes.context.warn(format!("would violate PodSecurity \"{policy}\": {why}"));
+            attributes.context.warn(format!("would violate PodSecurity \"{policy}\": {reason}"));
         }
         Ok(())
     }

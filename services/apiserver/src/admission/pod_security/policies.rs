@@ -26,20 +26,20 @@ impl Policies {
     pub(super) fn read<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Self) -> (Self, ErrorList) {
         let mut errors = ErrorList::new();
         let mut read = |[level, version]: [&str; 2], mut policy: Policy, otherwise: Level| {
-            let mut refuse = |key: &str, value: &str, why: &str| {
-                errors.push(field::invalid(&Path::new("metadata").child("labels").key(key), value, why));
+            let mut reject = |key: &str, value: &str, reason: &str| {
+                errors.push(field::invalid(&Path::new("metadata").child("labels").key(key), value, reason));
             };
             if let Some(value) = label(level) {
                 policy.level = Level::parse(value).unwrap_or(otherwise);
                 if Level::parse(value).is_none() {
-                    refuse(level, value, "must be one of privileged, baseline, restricted");
+                    reject(level, value, "must be one of privileged, baseline, restricted");
                 }
             }
             if let Some(value) = label(version)
                 && !policy.set_version(value)
             {
                 policy.minor = None;
-                refuse(version, value, "must be \"latest\" or \"v1.x\"");
+                reject(version, value, "must be \"latest\" or \"v1.x\"");
             }
             policy
         };
@@ -95,12 +95,12 @@ mod tests {
         let (policies, errors) = chosen(&[("enforce", "x"), ("audit", "x"), ("warn-version", "1.30")]);
         assert_eq!(policies, "restricted:latest privileged:latest privileged:latest");
         let at = "metadata.labels[pod-security.kubernetes.io/";
-        let why = "must be one of privileged, baseline, restricted";
-        let told = [
-            format!("{at}enforce]: Invalid value: \"x\": {why}"),
-            format!("{at}audit]: Invalid value: \"x\": {why}"),
+        let reason = "must be one of privileged, baseline, restricted";
+        let reported = [
+            format!("{at}enforce]: Invalid value: \"x\": {reason}"),
+            format!("{at}audit]: Invalid value: \"x\": {reason}"),
             format!("{at}warn-version]: Invalid value: \"1.30\": must be \"latest\" or \"v1.x\""),
         ];
-        assert_eq!(errors, told);
+        assert_eq!(errors, reported);
     }
 }

@@ -103,17 +103,17 @@ pub(super) fn run_as_non_root(pod: &Pod<'_>) -> Option<Violation> {
     let of = |holder: &Value| holder["securityContext"]["runAsNonRoot"].as_bool();
     let on_pod = of(pod.spec);
     let roots = named(pod.spec, |container| of(container) == Some(false));
-    if let Some(who) = setters(on_pod == Some(false), &roots) {
+    if let Some(subjects) = setters(on_pod == Some(false), &roots) {
         return Violation::new(
             "runAsNonRoot != true",
-            format!("{who} must not set securityContext.runAsNonRoot=false"),
+            format!("{subjects} must not set securityContext.runAsNonRoot=false"),
         );
     }
-    let silent = named(pod.spec, |container| of(container).is_none() && on_pod != Some(true));
-    if silent.is_empty() {
+    let unset = named(pod.spec, |container| of(container).is_none() && on_pod != Some(true));
+    if unset.is_empty() {
         return None;
     }
-    let detail = format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&silent));
+    let detail = format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&unset));
     Violation::new("runAsNonRoot != true", detail)
 }
 
@@ -122,8 +122,8 @@ pub(super) fn run_as_user(pod: &Pod<'_>) -> Option<Violation> {
         return None;
     }
     let root = |holder: &Value| holder["securityContext"]["runAsUser"] == 0;
-    let who = setters(root(pod.spec), &named(pod.spec, root))?;
-    Violation::new("runAsUser=0", format!("{who} must not set runAsUser=0"))
+    let subjects = setters(root(pod.spec), &named(pod.spec, root))?;
+    Violation::new("runAsUser=0", format!("{subjects} must not set runAsUser=0"))
 }
 
 pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
@@ -131,19 +131,19 @@ pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
         return None;
     }
     let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", confines, text);
-    if let Some(who) = setters(on_pod, &names) {
-        let detail = format!("{who} must not set securityContext.seccompProfile.type to {}", quoted(values));
+    if let Some(subjects) = setters(on_pod, &names) {
+        let detail = format!("{subjects} must not set securityContext.seccompProfile.type to {}", quoted(values));
         return Violation::new("seccompProfile", detail);
     }
     let set = |holder: &Value| holder["securityContext"]["seccompProfile"].is_object();
     let on_pod = set(pod.spec);
-    let silent = named(pod.spec, |container| !set(container) && !on_pod);
-    if silent.is_empty() {
+    let unset = named(pod.spec, |container| !set(container) && !on_pod);
+    if unset.is_empty() {
         return None;
     }
     let detail = format!(
         "pod or {} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"",
-        containers(&silent)
+        containers(&unset)
     );
     Violation::new("seccompProfile", detail)
 }

@@ -70,8 +70,8 @@ impl Settings {
         };
         check_names("namespaces", &exemptions.namespaces, names::is_dns1123_label, &mut errors);
         check_names("runtimeClasses", &exemptions.runtime_classes, names::is_dns1123_subdomain, &mut errors);
-        let nobody = |name: &str| Vec::from_iter(name.is_empty().then(|| "username must not be empty".to_owned()));
-        check_names("usernames", &exemptions.usernames, nobody, &mut errors);
+        let anonymous = |name: &str| Vec::from_iter(name.is_empty().then(|| "username must not be empty".to_owned()));
+        check_names("usernames", &exemptions.usernames, anonymous, &mut errors);
         if errors.is_empty() { Ok(Self { defaults, exemptions }) } else { Err(field::aggregate(&errors)) }
     }
 
@@ -101,8 +101,8 @@ fn read_policy(mode: &str, level: &str, version: &str, errors: &mut ErrorList) -
         match Level::parse(level) {
             Some(level) => policy.level = level,
             None => {
-                let why = "must be one of privileged, baseline, restricted";
-                errors.push(field::invalid(&at.child(mode), level, why));
+                let reason = "must be one of privileged, baseline, restricted";
+                errors.push(field::invalid(&at.child(mode), level, reason));
             }
         }
     }
@@ -115,9 +115,9 @@ fn read_policy(mode: &str, level: &str, version: &str, errors: &mut ErrorList) -
 fn check_names(list: &str, all: &[String], wrong: impl Fn(&str) -> Vec<String>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for (index, name) in all.iter().enumerate() {
-        let (at, why) = (Path::new("exemptions").child(list).index(index), wrong(name));
-        if !why.is_empty() {
-            errors.push(field::invalid(&at, name, why.join(", ")));
+        let (at, reason) = (Path::new("exemptions").child(list).index(index), wrong(name));
+        if !reason.is_empty() {
+            errors.push(field::invalid(&at, name, reason.join(", ")));
         } else if !seen.insert(name) {
             errors.push(field::duplicate(&at, name));
         }
@@ -147,10 +147,11 @@ mod tests {
             ["baseline:v1.30", "privileged:latest", "privileged:latest"]
         );
         assert!(settings.exempts_namespace("a") && !settings.exempts_namespace("b"));
-        let refused = read(json!({"warn": "x"}), json!({"usernames": [""], "runtimeClasses": ["r", "r"]})).unwrap_err();
-        let told = "[defaults.warn: Invalid value: \"x\": must be one of privileged, baseline, restricted, \
+        let rejected =
+            read(json!({"warn": "x"}), json!({"usernames": [""], "runtimeClasses": ["r", "r"]})).unwrap_err();
+        let reported = "[defaults.warn: Invalid value: \"x\": must be one of privileged, baseline, restricted, \
                     exemptions.runtimeClasses[1]: Duplicate value: \"r\", \
                     exemptions.usernames[0]: Invalid value: \"\": username must not be empty]";
-        assert_eq!(refused, told);
+        assert_eq!(rejected, reported);
     }
 }

@@ -118,8 +118,9 @@ impl Policy {
             Level::Baseline => baseline.iter().filter_map(|(_, check)| check(&pod)).collect(),
             Level::Restricted => {
                 // Some baseline checks are overridden by a stricter one below.
-                let kept = baseline.iter().filter(|(overridden, _)| !overridden).filter_map(|(_, check)| check(&pod));
-                kept.chain(restricted.iter().filter_map(|check| check(&pod))).collect()
+                let retained =
+                    baseline.iter().filter(|(overridden, _)| !overridden).filter_map(|(_, check)| check(&pod));
+                retained.chain(restricted.iter().filter_map(|check| check(&pod))).collect()
             }
         }
     }

@@ -1,6 +1,6 @@
 use super::standard::Policy;
 use super::*;
-use crate::admission::testing::{Behind, Write, validate_pod};
+use crate::admission::testing::{FakeStore, Write, validate_pod};
 use serde_json::json;
 
 fn restricted(spec: Value) -> String {
@@ -9,7 +9,7 @@ fn restricted(spec: Value) -> String {
 }
 
 #[test]
-fn refusals_read_like_upstream() {
+fn violations_match_upstream() {
     let plain = json!({"containers": [{"name": "c"}], "volumes": [{"name": "v", "hostPath": {"path": "/x"}}]});
     assert_eq!(
         restricted(plain),
@@ -48,10 +48,10 @@ async fn a_namespace_that_the_cache_lacks_is_read_from_the_store() {
         "apiVersion": "v1", "kind": "Namespace",
         "metadata": {"name": "new", "labels": {"pod-security.kubernetes.io/enforce": "baseline"}},
     });
-    let refused = create(Behind::unseen(vec![namespace])).await.unwrap_err();
-    assert!(refused.message.contains("violates PodSecurity \"baseline:latest\": host namespaces"), "{refused:?}");
-    let refused = create(Behind::unseen(Vec::new())).await.unwrap_err();
-    assert!(refused.message.contains("failed to lookup namespace \"new\""), "{refused:?}");
+    let rejected = create(FakeStore::unseen(vec![namespace])).await.unwrap_err();
+    assert!(rejected.message.contains("violates PodSecurity \"baseline:latest\": host namespaces"), "{rejected:?}");
+    let rejected = create(FakeStore::unseen(Vec::new())).await.unwrap_err();
+    assert!(rejected.message.contains("failed to lookup namespace \"new\""), "{rejected:?}");
 }
 
 /// A plugin for which the namespace `new` has these levels.
@@ -60,12 +60,12 @@ fn plugin(levels: &[(&str, &str)]) -> PodSecurity {
     let labels = Value::Object(levels.iter().map(label).collect());
     let metadata = json!({"name": "new", "labels": labels});
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
-    over(Behind::seen(vec![namespace]))
+    over(FakeStore::seen(vec![namespace]))
 }
 
 /// As upstream's `isSignificantPodUpdate`.
 #[tokio::test]
-async fn a_pod_that_is_there_is_judged_by_the_images_that_it_gets() {
+async fn updates_are_checked_only_when_images_change() {
     let plugin = plugin(&[("enforce", "baseline")]);
     let pod = |image: &str, seconds: Value| {
         let containers = json!([{"name": "c", "image": image}]);
@@ -82,7 +82,7 @@ async fn a_pod_that_is_there_is_judged_by_the_images_that_it_gets() {
 }
 
 #[tokio::test]
-async fn whoever_changes_a_workload_is_warned_each_time() {
+async fn warns_on_every_workload_update() {
     let template = json!({"metadata": {}, "spec": {"hostPID": true, "containers": [{"name": "c"}]}});
     let deployment = json!({"metadata": {"name": "d"}, "spec": {"template": template}});
     let mut write = Write::update("apps", "deployments", deployment.clone(), deployment);
@@ -94,34 +94,34 @@ async fn whoever_changes_a_workload_is_warned_each_time() {
 }
 
 #[tokio::test]
-async fn audit_events_tell_the_policy_and_what_breaks_another() {
+async fn audit_annotations_record_policy_and_violations() {
     let plugin = plugin(&[("enforce", "baseline"), ("audit", "baseline")]);
     let pod = json!({"metadata": {"name": "p"}, "spec": {"hostPID": true, "containers": [{"name": "c"}]}});
     let mut write = Write::create("", "pods", pod);
     assert!(plugin.validate(&write.attributes()).await.is_err());
-    let told = write.context.annotations();
-    let told: Vec<(&str, &str)> = told.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
-    let why = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true)";
+    let reported = write.context.annotations();
+    let reported: Vec<(&str, &str)> = reported.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+    let reason = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true)";
     let wanted = [
         ("pod-security.kubernetes.io/enforce-policy", "baseline:latest"),
-        ("pod-security.kubernetes.io/audit-violations", why),
+        ("pod-security.kubernetes.io/audit-violations", reason),
     ];
-    assert_eq!(told, wanted);
+    assert_eq!(reported, wanted);
 }
 
 /// As upstream's `EvaluatePodsInNamespace`.
 #[tokio::test]
-async fn whoever_makes_a_namespace_stricter_is_told_of_its_pods() {
+async fn tightening_a_namespace_warns_about_existing_pods() {
     let pod = |name: &str, field: &str| {
         let spec = json!({field: true, "containers": [{"name": "c"}]});
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "a"}, "spec": spec})
     };
     let good = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "g", "namespace": "a"}, "spec": {}});
     let pods = vec![pod("z", "hostPID"), pod("y", "hostIPC"), pod("b", "hostPID"), good];
-    let plugin = over(Behind::seen(pods));
+    let plugin = over(FakeStore::seen(pods));
     let namespace =
         |level: &str| json!({"metadata": {"name": "a", "labels": {"pod-security.kubernetes.io/enforce": level}}});
-    let told = async |old: &str, new: &str| {
+    let reported = async |old: &str, new: &str| {
         let mut write = Write::update("", "namespaces", namespace(old), namespace(new));
         plugin.validate(&write.attributes()).await.unwrap();
         write.context.warnings()
@@ -130,14 +130,14 @@ async fn whoever_makes_a_namespace_stricter_is_told_of_its_pods() {
         "existing pods in namespace \"a\" violate the new PodSecurity enforce level \"baseline:latest\"",
         "b (and 2 other pods): host namespaces",
     ];
-    assert_eq!(told("privileged", "baseline").await, warnings);
+    assert_eq!(reported("privileged", "baseline").await, warnings);
     for (old, new) in [("baseline", "baseline"), ("restricted", "baseline"), ("baseline", "privileged")] {
-        assert!(told(old, new).await.is_empty(), "{old} to {new}");
+        assert!(reported(old, new).await.is_empty(), "{old} to {new}");
     }
 }
 
 #[tokio::test]
-async fn a_configuration_says_what_holds_and_for_whom() {
+async fn configuration_sets_defaults_and_exemptions() {
     let mut plugin = plugin(&[]);
     let pod = || json!({"metadata": {"name": "p"}, "spec": {"hostPID": true, "containers": [{"name": "c"}]}});
     assert!(validate_pod(&plugin, pod()).await.is_ok());

@@ -30,7 +30,7 @@ pub(super) struct Policy<R> {
     /// The kind of its parameters.
     pub(super) param_kind: Option<GroupVersionKind>,
     /// Whether a write proceeds if the policy cannot be evaluated.
-    pub(super) may_fail: bool,
+    pub(super) fail_open: bool,
     pub(super) conditions: Conditions,
     pub(super) variables: Arc<[Variable]>,
     pub(super) rules: R,
@@ -103,14 +103,14 @@ impl<R: Rules> Policy<R> {
             param_kind.map(|kind| GroupVersionKind::from_api_version(&text(&kind["apiVersion"]), text(&kind["kind"])));
         let names = Names::new(param_kind.is_some()).with_authorizer();
         let (variables, names) = Variable::list(&spec["variables"], names);
-        let may_fail = spec["failurePolicy"] == "Ignore";
+        let fail_open = spec["failurePolicy"] == "Ignore";
         Self {
             name: meta::name(&policy).to_owned(),
             revision: stored.revision,
             criteria: criteria(&spec["matchConstraints"]),
             param_kind,
-            may_fail,
-            conditions: Conditions::read(&spec["matchConditions"], &names, may_fail),
+            fail_open,
+            conditions: Conditions::read(&spec["matchConditions"], &names, fail_open),
             variables,
             rules: R::read(spec, names),
         }

@@ -20,9 +20,9 @@ use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::tree;
 
 use super::Attributes;
-use super::expressions::Given;
+use super::expressions::Activation;
 use super::matching::{self, Criteria, Matched, Matcher};
-use super::versioned::Seen;
+use super::versioned::VersionedObjects;
 use crate::auth::Authorizer;
 use crate::contract::Objects;
 use crate::conversion::Converter;
@@ -44,7 +44,7 @@ pub(crate) struct PolicyEvaluator {
 
 /// The policies of one kind.
 struct Policies<R> {
-    judging: PolicyEvaluator,
+    evaluator: PolicyEvaluator,
     configured: Configured<R>,
 }
 
@@ -76,13 +76,13 @@ fn is_exempt(attributes: &Attributes<'_>) -> bool {
 // === impl Policies ===
 
 impl<R: Rules> Policies<R> {
-    fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
-        let configured = Configured::new(judging.objects.clone(), policies, bindings);
-        Self { judging, configured }
+    fn new(evaluator: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
+        let configured = Configured::new(evaluator.objects.clone(), policies, bindings);
+        Self { evaluator, configured }
     }
 
     /// The policies that may apply to a write.
-    fn about(&self, attributes: &Attributes<'_>) -> Arc<[Bound<R>]> {
+    fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[Bound<R>]> {
         if is_exempt(attributes) { Arc::default() } else { self.configured.now() }
     }
 
@@ -94,24 +94,25 @@ impl<R: Rules> Policies<R> {
     ) -> Vec<Result<Invocation<'a, R>, Denial>> {
         let mut selected = Vec::new();
         for Bound { policy, bindings } in bound {
-            let unfit =
-                |binding: Option<&Binding>, why: String| (!policy.may_fail).then(|| Err(policy.unfit(binding, &why)));
+            let misconfigured = |binding: Option<&Binding>, reason: String| {
+                (!policy.fail_open).then(|| Err(policy.misconfigured(binding, &reason)))
+            };
             let matched = match self.find(&policy.criteria, attributes).await {
                 Ok(Some(matched)) => matched,
                 Ok(None) => continue,
-                Err(why) => {
-                    selected.extend(unfit(None, why));
+                Err(reason) => {
+                    selected.extend(misconfigured(None, reason));
                     continue;
                 }
             };
-            let kinds = self.judging.objects.reader().kinds();
+            let kinds = self.evaluator.objects.reader().kinds();
             let param_kind = match &policy.param_kind {
                 None => None,
                 Some(gvk) => match kinds.by_kind(&gvk.group, &gvk.version, &gvk.kind) {
                     Some(kind) => Some(kind),
                     None => {
-                        let why = format!("failed to find resource referenced by paramKind: '{gvk}'");
-                        selected.extend(unfit(None, why));
+                        let reason = format!("failed to find resource referenced by paramKind: '{gvk}'");
+                        selected.extend(misconfigured(None, reason));
                         continue;
                     }
                 },
@@ -122,7 +123,7 @@ impl<R: Rules> Policies<R> {
                         let matched = matched.clone();
                         Ok(Invocation { policy: &**policy, binding, matched, param })
                     })),
-                    Err(why) => selected.extend(unfit(Some(binding), why)),
+                    Err(reason) => selected.extend(misconfigured(Some(binding), reason)),
                 }
             }
         }
@@ -136,7 +137,7 @@ impl<R: Rules> Policies<R> {
         attributes: &Attributes<'_>,
     ) -> Result<Option<Matched>, String> {
         let criteria = criteria.as_ref().map_err(Clone::clone)?;
-        self.judging.matcher.find(criteria, attributes).await.map_err(|status| status.message)
+        self.evaluator.matcher.find(criteria, attributes).await.map_err(|status| status.message)
     }
 
     /// The parameters with which a binding evaluates its policy; empty if the binding does not match the write.
@@ -150,15 +151,15 @@ impl<R: Rules> Policies<R> {
             return Ok(Vec::new());
         }
         match (kind, &binding.params) {
-            (Some(kind), Some(reference)) => reference.find(&self.judging, kind, attributes.object_namespace()).await,
+            (Some(kind), Some(reference)) => reference.find(&self.evaluator, kind, attributes.object_namespace()).await,
             _ => Ok(vec![Param::default()]),
         }
     }
 
     /// The match condition variables for a write.
-    async fn given(&self, attributes: &Attributes<'_>, matched: &Matched) -> Result<Given, Status> {
-        let seen = Seen::new(&self.judging.converter, matched, attributes).await?;
-        Ok(Given::new(attributes, &matched.gvk, &seen, &self.judging.authorizer))
+    async fn given(&self, attributes: &Attributes<'_>, matched: &Matched) -> Result<Activation, Status> {
+        let seen = VersionedObjects::new(&self.evaluator.converter, matched, attributes).await?;
+        Ok(Activation::new(attributes, &matched.gvk, &seen, &self.evaluator.authorizer))
     }
 
     /// `namespaceObject`, which is null for cluster-scoped objects, including namespaces.
@@ -166,7 +167,7 @@ impl<R: Rules> Policies<R> {
         if attributes.namespace.is_empty() || attributes.is_namespaces() {
             return Ok(Value::Null);
         }
-        let mut namespace = self.judging.matcher.namespace(attributes.namespace).await?.value();
+        let mut namespace = self.evaluator.matcher.namespace(attributes.namespace).await?.value();
         for hidden in ["managedFields", "ownerReferences"] {
             tree::remove(&mut namespace, &["metadata", hidden]);
         }
@@ -178,12 +179,12 @@ impl<R: Rules> Policies<R> {
 
 impl<R> Policy<R> {
     /// The denial for a policy that cannot be evaluated.
-    fn unfit(&self, binding: Option<&Binding>, why: &str) -> Denial {
+    fn misconfigured(&self, binding: Option<&Binding>, reason: &str) -> Denial {
         let what = if binding.is_some() { "binding" } else { "policy" };
         Denial {
             policy: self.name.clone(),
             binding: binding.map(|binding| binding.name.clone()),
-            message: format!("failed to configure {what}: {why}"),
+            message: format!("failed to configure {what}: {reason}"),
             reason: Reason::Unknown,
         }
     }

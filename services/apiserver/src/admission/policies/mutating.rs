@@ -11,7 +11,7 @@ use trireme_machinery::status::{Reason, Status};
 
 use super::mutations::{Failed, Mutations};
 use super::{Denial, Invocation, Policies, PolicyEvaluator};
-use crate::admission::versioned::{Seen, Shown};
+use crate::admission::versioned::{VersionedObject, VersionedObjects};
 use crate::admission::{Attributes, Operation, Plugin};
 
 /// The `MutatingAdmissionPolicy` admission plugin.
@@ -24,31 +24,31 @@ pub(crate) struct MutatingAdmissionPolicy {
 impl MutatingAdmissionPolicy {
     /// Evaluates the policies and bindings of these kinds.
     #[must_use]
-    pub(crate) fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
-        Self { policies: Policies::new(judging, policies, bindings) }
+    pub(crate) fn new(evaluator: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
+        Self { policies: Policies::new(evaluator, policies, bindings) }
     }
 
     /// Applies one policy's mutations. Its denials are added to `denials`.
     async fn apply(
         &self,
-        asked: &Invocation<'_, Mutations>,
+        invocation: &Invocation<'_, Mutations>,
         attributes: &mut Attributes<'_>,
         namespace: &Value,
         denials: &mut Vec<Denial>,
     ) -> Result<(), Status> {
-        let Invocation { policy, binding, matched, param } = asked;
-        let mut deny = |why: String| {
-            if !policy.may_fail {
-                denials.push(asked.denial(why, Reason::Invalid));
+        let Invocation { policy, binding, matched, param } = invocation;
+        let mut deny = |reason: String| {
+            if !policy.fail_open {
+                denials.push(invocation.denial(reason, Reason::Invalid));
             }
         };
-        let given = self.policies.given(attributes, matched).await?.with_params(&param.value);
-        let held = given.settle(|| policy.conditions.hold(&given, &policy.variables)).await;
+        let activation = self.policies.given(attributes, matched).await?.with_params(&param.value);
+        let held = activation.settle(|| policy.conditions.hold(&activation, &policy.variables)).await;
         match held {
             Ok(true) => {}
             Ok(false) => return Ok(()),
-            Err(why) => {
-                deny(why);
+            Err(reason) => {
+                deny(reason);
                 return Ok(());
             }
         }
@@ -56,23 +56,24 @@ impl MutatingAdmissionPolicy {
         if attributes.reinvocation.is_second && !attributes.reinvocation.policies.is_due(&id) {
             return Ok(());
         }
-        let converter = &self.policies.judging.converter;
-        let object = Seen::new(converter, matched, attributes).await?.object.map(Shown::into_owned);
+        let converter = &self.policies.evaluator.converter;
+        let object =
+            VersionedObjects::new(converter, matched, attributes).await?.object.map(VersionedObject::into_owned);
         if let Some(mut object) = object {
-            let kind = matched.body(&self.policies.judging.objects.reader().kinds());
+            let kind = matched.body(&self.policies.evaluator.objects.reader().kinds());
             let kind = kind.ok_or_else(|| Status::internal(format!("no kind {} is registered", matched.gvk)))?;
-            let mut given = given.judged(attributes, matched, namespace);
+            let mut activation = activation.with_object_state(attributes, matched, namespace);
             let mut differs = false;
             for mutation in &policy.rules.list {
-                let applied = given.settle(|| mutation.apply(policy, &kind, &object, given.clone())).await;
+                let applied = activation.settle(|| mutation.apply(policy, &kind, &object, activation.clone())).await;
                 match applied {
                     Ok(changed) if changed == object => {}
                     Ok(changed) => {
-                        given = given.with_object(&changed);
+                        activation = activation.with_object(&changed);
                         (object, differs) = (changed, true);
                     }
-                    Err(Failed::Denied(why)) => deny(why),
-                    Err(Failed::Refused(status)) => return Err(status),
+                    Err(Failed::Denied(reason)) => deny(reason),
+                    Err(Failed::Rejected(status)) => return Err(status),
                 }
             }
             if differs {
@@ -103,14 +104,14 @@ impl Plugin for MutatingAdmissionPolicy {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        let bound = self.policies.about(attributes);
+        let bound = self.policies.applicable(attributes);
         if bound.is_empty() {
             return Ok(());
         }
         let (mut selected, mut denials) = (Vec::new(), Vec::new());
-        for asked in self.policies.select(&bound, attributes).await {
-            match asked {
-                Ok(asked) => selected.push(asked),
+        for invocation in self.policies.select(&bound, attributes).await {
+            match invocation {
+                Ok(invocation) => selected.push(invocation),
                 Err(denial) => denials.push(denial),
             }
         }
@@ -119,8 +120,8 @@ impl Plugin for MutatingAdmissionPolicy {
             if attributes.reinvocation.is_second {
                 attributes.reinvocation.policies.resume(attributes.object.as_deref().unwrap_or(&Json::Null));
             }
-            for asked in &selected {
-                self.apply(asked, attributes, &namespace, &mut denials).await?;
+            for invocation in &selected {
+                self.apply(invocation, attributes, &namespace, &mut denials).await?;
             }
             // Upstream also reinvokes a policy after its own change.
             if attributes.reinvocation.wanted {
@@ -129,23 +130,23 @@ impl Plugin for MutatingAdmissionPolicy {
             attributes.reinvocation.policies.pause(attributes.object.as_deref().unwrap_or(&Json::Null));
         }
         match denials.first() {
-            Some(first) => Err(refused(attributes, first, &denials)),
+            Some(first) => Err(rejected(attributes, first, &denials)),
             None => Ok(()),
         }
     }
 }
 
 /// The error, with the first denial as its message and all denials as causes.
-fn refused(attributes: &Attributes<'_>, first: &Denial, denials: &[Denial]) -> Status {
+fn rejected(attributes: &Attributes<'_>, first: &Denial, denials: &[Denial]) -> Status {
     let mut status = attributes.forbidden("");
-    status.message = told(first);
+    status.message = format_denial(first);
     if first.reason != Reason::Unknown {
         status.reason = first.reason.clone();
     }
-    denials.iter().fold(status, |status, denial| status.with_cause("", told(denial), ""))
+    denials.iter().fold(status, |status, denial| status.with_cause("", format_denial(denial), ""))
 }
 
-fn told(denial: &Denial) -> String {
+fn format_denial(denial: &Denial) -> String {
     let Denial { policy, binding, message, .. } = denial;
     match binding {
         Some(binding) => format!("policy '{policy}' with binding '{binding}' denied request: {message}"),

@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{Error, codec, meta};
 
 use super::configured::{Policy, Rules};
-use crate::admission::expressions::{Compiled, Given, Round};
+use crate::admission::expressions::{Activation, Compiled, Evaluator};
 use crate::input::decode;
 
 /// A policy's `mutations`, which are applied in order.
@@ -43,12 +43,12 @@ pub(super) enum Failed {
     /// Rejects the write unless the policy's failure policy is Ignore.
     Denied(String),
     /// Returned to the client as it is.
-    Refused(Status),
+    Rejected(Status),
 }
 
 impl From<String> for Failed {
-    fn from(why: String) -> Self {
-        Self::Denied(why)
+    fn from(reason: String) -> Self {
+        Self::Denied(reason)
     }
 }
 
@@ -84,13 +84,13 @@ impl Mutation {
         policy: &Policy<Mutations>,
         kind: &Kind,
         object: &Json,
-        given: Given,
+        activation: Activation,
     ) -> Result<Json, Failed> {
-        if let Err(why) = &self.expression.program {
-            return Err(why.clone().into());
+        if let Err(reason) = &self.expression.program {
+            return Err(reason.clone().into());
         }
-        let mut round = Round::new(given, &policy.variables, Meter::new(limit::REQUEST));
-        let value = round.value(&self.expression).map_err(|spent| spent.to_string())??;
+        let mut evaluator = Evaluator::new(activation, &policy.variables, Meter::new(limit::REQUEST));
+        let value = evaluator.value(&self.expression).map_err(|spent| spent.to_string())??;
         let mut changed = match self.form {
             Form::Configuration => configured(kind, object, &value)?,
             Form::Patch => patched(kind, object, &value)?,
@@ -101,19 +101,19 @@ impl Mutation {
 }
 
 /// Merges the fields of `Object{…}` into the object.
-fn configured(kind: &Kind, object: &Json, made: &Value) -> Result<Json, Failed> {
-    check_names(made, "Object")?;
-    let mut config = to_json(made).map_err(|error| error.to_string())?;
+fn configured(kind: &Kind, object: &Json, value: &Value) -> Result<Json, Failed> {
+    check_names(value, "Object")?;
+    let mut config = to_json(value).map_err(|error| error.to_string())?;
     meta::set_gvk(&mut config, &meta::gvk(object));
     let merged = overlay(&kind.schema, kind.ty, object, &config);
-    let merged = merged.map_err(|unfit| format!("error applying patch: {unfit}"))?;
+    let merged = merged.map_err(|mismatch| format!("error applying patch: {mismatch}"))?;
     let decoded = decode::decode(kind, merged, Strictness::Ignore);
     decoded.map(|(object, _)| object).map_err(|status| Failed::Denied(status.message))
 }
 
 /// Applies `[JSONPatch{…}]` to the object. A failed `test` operation leaves the object unchanged.
-fn patched(kind: &Kind, object: &Json, made: &Value) -> Result<Json, Failed> {
-    let operations = made.as_list().map_err(|error| error.to_string())?;
+fn patched(kind: &Kind, object: &Json, value: &Value) -> Result<Json, Failed> {
+    let operations = value.as_list().map_err(|error| error.to_string())?;
     let operations = operations.iter().map(operation).collect::<Result<Vec<Json>, String>>()?;
     let patch = Patch::decode(&operations.into()).map_err(|error| error.to_string())?;
     let patched = match patch.apply(object) {
@@ -123,14 +123,14 @@ fn patched(kind: &Kind, object: &Json, made: &Value) -> Result<Json, Failed> {
     };
     match decode::decode(kind, patched, Strictness::Report) {
         Ok((object, odd)) if odd.is_empty() => Ok(object),
-        Ok((_, odd)) => Err(Failed::Refused(Status::internal(codec::strict_error(&odd)))),
-        Err(status) => Err(Failed::Refused(Status::internal(status.message))),
+        Ok((_, odd)) => Err(Failed::Rejected(Status::internal(codec::strict_error(&odd)))),
+        Err(status) => Err(Failed::Rejected(Status::internal(status.message))),
     }
 }
 
 /// `JSONPatch{…}` as JSON.
-fn operation(made: &Value) -> Result<Json, String> {
-    let Value::Map(fields) = made else {
+fn operation(result: &Value) -> Result<Json, String> {
+    let Value::Map(fields) = result else {
         return Err("type mismatch: JSONPatchType.expression should evaluate to array of JSONPatch".to_owned());
     };
     let mut operation = Map::from_iter([("op".to_owned(), json!("")), ("path".to_owned(), json!(""))]);
@@ -151,14 +151,14 @@ fn operation(made: &Value) -> Result<Json, String> {
 }
 
 /// Checks that each object in an expression's result has the type name of its field's path.
-fn check_names(made: &Value, path: &str) -> Result<(), String> {
+fn check_names(value: &Value, path: &str) -> Result<(), String> {
     let mut wrong = Vec::new();
-    find_misnamed(made, path, &mut wrong);
+    find_misnamed(value, path, &mut wrong);
     if wrong.is_empty() { Ok(()) } else { Err(format!("type mismatch: {}", wrong.join("\n"))) }
 }
 
-fn find_misnamed(made: &Value, path: &str, wrong: &mut Vec<String>) {
-    match made {
+fn find_misnamed(result: &Value, path: &str, wrong: &mut Vec<String>) {
+    match result {
         Value::Map(fields) => {
             let ty = fields.object_type();
             if let Some(ty) = ty.filter(|ty| *ty.name != *path) {

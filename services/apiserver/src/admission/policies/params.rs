@@ -55,7 +55,7 @@ impl ParamRef {
     /// The parameters for a write in `namespace`.
     pub(super) async fn find(
         &self,
-        judging: &PolicyEvaluator,
+        evaluator: &PolicyEvaluator,
         kind: &Arc<Kind>,
         namespace: &str,
     ) -> Result<Vec<Param>, String> {
@@ -75,18 +75,18 @@ impl ParamRef {
         let found = match self.name.as_str() {
             "" => {
                 let selector = self.selector.as_ref().map_err(Clone::clone)?;
-                let mut found = judging.objects.reader().list(kind, kind.namespaced.then_some(namespace));
+                let mut found = evaluator.objects.reader().list(kind, kind.namespaced.then_some(namespace));
                 found.retain(|stored| selector.matches(&**stored));
                 found
             }
-            name => self.get(judging, kind, namespace, name).await?.into_iter().collect(),
+            name => self.get(evaluator, kind, namespace, name).await?.into_iter().collect(),
         };
         if found.is_empty() && self.must_exist {
             return Err("no params found for policy binding with `Deny` parameterNotFoundAction".into());
         }
         let mut params = Vec::with_capacity(found.len());
         for stored in found {
-            let object = in_version(judging, kind, &stored).await.map_err(|status| status.message)?;
+            let object = in_version(evaluator, kind, &stored).await.map_err(|status| status.message)?;
             params.push(Param { value: from_json(&object), id: format!("{}/{}", stored.namespace, stored.name) });
         }
         Ok(params)
@@ -95,12 +95,12 @@ impl ParamRef {
     /// Gets the named parameter.
     async fn get(
         &self,
-        judging: &PolicyEvaluator,
+        evaluator: &PolicyEvaluator,
         kind: &Arc<Kind>,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<Stored>>, String> {
-        match judging.objects.find(kind, namespace, name).await {
+        match evaluator.objects.find(kind, namespace, name).await {
             Ok(found) => Ok(Some(found)),
             Err(status) if status.is_not_found() => Ok(None),
             Err(status) => Err(status.message),
@@ -109,7 +109,7 @@ impl ParamRef {
 }
 
 /// Converts a stored object to the version that the policy names.
-async fn in_version(judging: &PolicyEvaluator, kind: &Kind, stored: &Stored) -> Result<Json, Status> {
+async fn in_version(evaluator: &PolicyEvaluator, kind: &Kind, stored: &Stored) -> Result<Json, Status> {
     let object = stored.value();
     if meta::api_version(&object) == kind.api_version() {
         return Ok(object);
@@ -117,6 +117,6 @@ async fn in_version(judging: &PolicyEvaluator, kind: &Kind, stored: &Stored) -> 
     if !is_by_webhook(kind) {
         return Ok(conversion::downgraded(kind, object));
     }
-    let mut converted = judging.converter.by_webhook(kind, vec![object]).await?;
-    converted.pop().ok_or_else(|| Status::internal("a conversion of nothing"))
+    let mut converted = evaluator.converter.by_webhook(kind, vec![object]).await?;
+    converted.pop().ok_or_else(|| Status::internal("conversion returned no object"))
 }

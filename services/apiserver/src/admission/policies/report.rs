@@ -22,7 +22,7 @@ const MAX_VALUE: usize = 10 << 10;
 #[derive(Default)]
 pub(super) struct Report {
     /// The first denial, which is returned to the client.
-    refusal: Option<Denial>,
+    rejection: Option<Denial>,
     failures: Vec<Failure>,
     /// The distinct values of each audit annotation.
     annotations: BTreeMap<String, Vec<String>>,
@@ -44,16 +44,16 @@ struct Failure {
 impl Report {
     /// Records a denial.
     pub(super) fn deny(&mut self, denial: Denial) {
-        self.refusal.get_or_insert(denial);
+        self.rejection.get_or_insert(denial);
     }
 
     /// Records a policy's result. Its binding decides how failures are handled.
-    pub(super) fn add(&mut self, context: &Context, asked: &Invocation<'_, Validations>, judgement: Evaluation) {
-        let (policy, binding) = (&asked.policy.name, &asked.binding.name);
-        for failure in judgement.failures {
-            for action in &asked.binding.actions {
+    pub(super) fn add(&mut self, context: &Context, invocation: &Invocation<'_, Validations>, evaluation: Evaluation) {
+        let (policy, binding) = (&invocation.policy.name, &invocation.binding.name);
+        for failure in evaluation.failures {
+            for action in &invocation.binding.actions {
                 match action.as_str() {
-                    "Deny" => self.deny(asked.denial(failure.message.clone(), failure.reason.clone())),
+                    "Deny" => self.deny(invocation.denial(failure.message.clone(), failure.reason.clone())),
                     "Warn" => context.warn(format!(
                         "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding}': {}",
                         failure.message
@@ -63,21 +63,21 @@ impl Report {
                         policy: policy.clone(),
                         binding: binding.clone(),
                         expression_index: failure.index,
-                        validation_actions: asked.binding.actions.clone(),
+                        validation_actions: invocation.binding.actions.clone(),
                     }),
                     _ => {}
                 }
             }
         }
-        for (key, mut value) in judgement.annotations {
+        for (key, mut value) in evaluation.annotations {
             value.truncate(value.floor_char_boundary(MAX_VALUE));
             let values = self.annotations.entry(format!("{policy}/{key}")).or_default();
             if !values.contains(&value) {
                 values.push(value);
             }
         }
-        for why in judgement.broken {
-            self.deny(asked.denial(why, Reason::Invalid));
+        for reason in evaluation.annotation_errors {
+            self.deny(invocation.denial(reason, Reason::Invalid));
         }
     }
 
@@ -90,18 +90,18 @@ impl Report {
             self.failures.truncate(MAX_FAILURES);
             attributes.context.annotate(FAILURES, go::marshal(&self.failures));
         }
-        match self.refusal {
-            Some(denial) => Err(refused(attributes, &denial)),
+        match self.rejection {
+            Some(denial) => Err(rejected(attributes, &denial)),
             None => Ok(()),
         }
     }
 }
 
-fn refused(attributes: &Attributes<'_>, denial: &Denial) -> Status {
+fn rejected(attributes: &Attributes<'_>, denial: &Denial) -> Status {
     let Denial { policy, binding, message, reason } = denial;
     let by = binding.as_ref().map_or_else(String::new, |binding| format!(" with binding '{binding}'"));
-    let why = format!("ValidatingAdmissionPolicy '{policy}'{by} denied request: {message}");
-    let mut status = attributes.forbidden(&why).with_cause("", why, "");
+    let error = format!("ValidatingAdmissionPolicy '{policy}'{by} denied request: {message}");
+    let mut status = attributes.forbidden(&error).with_cause("", error, "");
     (status.code, status.reason) = match reason {
         Reason::Forbidden => (403, Reason::Forbidden),
         Reason::Unauthorized => (401, Reason::Unauthorized),

@@ -10,7 +10,7 @@ use trireme_machinery::status::Status;
 use super::report::Report;
 use super::validations::Validations;
 use super::{Policies, PolicyEvaluator};
-use crate::admission::expressions::Given;
+use crate::admission::expressions::Activation;
 use crate::admission::{Attributes, Operation, Plugin};
 
 /// The `ValidatingAdmissionPolicy` admission plugin.
@@ -23,8 +23,8 @@ pub(crate) struct ValidatingAdmissionPolicy {
 impl ValidatingAdmissionPolicy {
     /// Evaluates the policies and bindings of these kinds.
     #[must_use]
-    pub(crate) fn new(judging: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
-        Self { policies: Policies::new(judging, policies, bindings) }
+    pub(crate) fn new(evaluator: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
+        Self { policies: Policies::new(evaluator, policies, bindings) }
     }
 }
 
@@ -39,7 +39,7 @@ impl Plugin for ValidatingAdmissionPolicy {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let bound = self.policies.about(attributes);
+        let bound = self.policies.applicable(attributes);
         if bound.is_empty() {
             return Ok(());
         }
@@ -50,35 +50,35 @@ impl Plugin for ValidatingAdmissionPolicy {
         let namespace = self.policies.namespace(attributes).await?;
         let mut report = Report::default();
         // The match condition variables, cached by the kind as which the object matched.
-        let mut known: Vec<(GroupVersionKind, Given)> = Vec::new();
+        let mut known: Vec<(GroupVersionKind, Activation)> = Vec::new();
         for selected in selected {
-            let asked = match selected {
-                Ok(asked) => asked,
+            let invocations = match selected {
+                Ok(invocations) => invocations,
                 Err(denial) => {
                     report.deny(denial);
                     continue;
                 }
             };
-            let matched = &asked.matched;
-            let given = match known.iter().find(|(kind, _)| *kind == matched.gvk) {
-                Some((_, given)) => given.clone(),
+            let matched = &invocations.matched;
+            let activation = match known.iter().find(|(kind, _)| *kind == matched.gvk) {
+                Some((_, activation)) => activation.clone(),
                 None => match self.policies.given(attributes, matched).await {
-                    Ok(given) => {
-                        known.push((matched.gvk.clone(), given.clone()));
-                        given
+                    Ok(activation) => {
+                        known.push((matched.gvk.clone(), activation.clone()));
+                        activation
                     }
-                    Err(_) if asked.policy.may_fail => continue,
+                    Err(_) if invocations.policy.fail_open => continue,
                     Err(status) => {
-                        let why = format!("failed to convert object version: {}", status.message);
-                        report.deny(asked.policy.unfit(Some(asked.binding), &why));
+                        let reason = format!("failed to convert object version: {}", status.message);
+                        report.deny(invocations.policy.misconfigured(Some(invocations.binding), &reason));
                         continue;
                     }
                 },
             };
-            let given = given.with_params(&asked.param.value);
-            let judged = given.judged(attributes, matched, &namespace);
-            let judgement = given.settle(|| asked.policy.judge(&given, &judged)).await;
-            report.add(attributes.context, &asked, judgement);
+            let activation = activation.with_params(&invocations.param.value);
+            let result = activation.with_object_state(attributes, matched, &namespace);
+            let evaluation = activation.settle(|| invocations.policy.evaluate(&activation, &result)).await;
+            report.add(attributes.context, &invocations, evaluation);
         }
         report.end(attributes)
     }

@@ -6,7 +6,7 @@ use trireme_kinds::admission::Names;
 use trireme_machinery::status::Reason;
 
 use super::configured::{Policy, Rules};
-use crate::admission::expressions::{Compiled, Given, Round, Spent};
+use crate::admission::expressions::{Activation, BudgetExceeded, Compiled, Evaluator};
 
 /// The maximum length of a message expression's result, in bytes.
 const MAX_MESSAGE: usize = 5 << 10;
@@ -21,7 +21,7 @@ struct Validation {
     expression: Compiled,
     message: String,
     /// `messageExpression`
-    worded: Option<Compiled>,
+    message_expression: Option<Compiled>,
     reason: Reason,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Evaluation {
     /// Audit annotations: keys and values.
     pub(super) annotations: Vec<(String, String)>,
     /// Errors from audit annotations. They reject the write regardless of the binding's actions.
-    pub(super) broken: Vec<String>,
+    pub(super) annotation_errors: Vec<String>,
 }
 
 /// A validation that failed or could not be evaluated.
@@ -67,51 +67,51 @@ impl Rules for Validations {
 // === impl Policy ===
 
 impl Policy<Validations> {
-    /// Evaluates the policy. `asked` holds the variables for match conditions, and `given` those for the rest.
-    pub(super) fn judge(&self, asked: &Given, given: &Given) -> Evaluation {
-        match self.conditions.hold(asked, &self.variables) {
+    /// Evaluates the policy. `match_activation` holds the variables for match conditions, and `activation` those for the rest.
+    pub(super) fn evaluate(&self, match_activation: &Activation, activation: &Activation) -> Evaluation {
+        match self.conditions.hold(match_activation, &self.variables) {
             Ok(true) => {}
             Ok(false) => return Evaluation::default(),
-            Err(why) => return self.failed(why),
+            Err(reason) => return self.failed(reason),
         }
-        let failures = match self.failures(given) {
+        let failures = match self.failures(activation) {
             Ok(failures) => failures,
             Err(spent) => return self.failed(spent.to_string()),
         };
-        let mut judgement = Evaluation { failures, ..Evaluation::default() };
-        match self.annotate(&given.without_access(), &mut judgement) {
-            Ok(()) => judgement,
+        let mut evaluation = Evaluation { failures, ..Evaluation::default() };
+        match self.annotate(&activation.without_access(), &mut evaluation) {
+            Ok(()) => evaluation,
             Err(spent) => self.failed(spent.to_string()),
         }
     }
 
     /// The result when the policy cannot be evaluated.
-    fn failed(&self, why: String) -> Evaluation {
-        let failure = (!self.may_fail).then_some(Failure { index: 0, message: why, reason: Reason::Invalid });
+    fn failed(&self, reason: String) -> Evaluation {
+        let failure = (!self.fail_open).then_some(Failure { index: 0, message: reason, reason: Reason::Invalid });
         Evaluation { failures: failure.into_iter().collect(), ..Evaluation::default() }
     }
 
-    fn failures(&self, given: &Given) -> Result<Vec<Failure>, Spent> {
-        let mut round = Round::new(given.clone(), &self.variables, Meter::new(limit::REQUEST));
+    fn failures(&self, activation: &Activation) -> Result<Vec<Failure>, BudgetExceeded> {
+        let mut evaluator = Evaluator::new(activation.clone(), &self.variables, Meter::new(limit::REQUEST));
         let mut found = Vec::new();
         for (index, validation) in self.rules.validations.iter().enumerate() {
-            match round.value(&validation.expression)? {
+            match evaluator.value(&validation.expression)? {
                 Ok(Value::Bool(true)) => {}
                 Ok(_) => found.push((index, validation, None)),
-                Err(_) if self.may_fail => {}
-                Err(why) => found.push((index, validation, Some(why))),
+                Err(_) if self.fail_open => {}
+                Err(cause) => found.push((index, validation, Some(cause))),
             }
         }
         if found.is_empty() {
             return Ok(Vec::new());
         }
-        let mut words = round.again(given.without_access());
+        let mut words = evaluator.again(activation.without_access());
         let failures = found.into_iter().filter_map(|(index, validation, error)| {
             let (message, reason) = match error {
-                Some(why) => (why, Reason::Invalid),
-                None => match validation.say(&mut words) {
+                Some(cause) => (cause, Reason::Invalid),
+                None => match validation.denial_message(&mut words) {
                     Ok(message) => (message, validation.reason.clone()),
-                    Err(_) if self.may_fail => return None,
+                    Err(_) if self.fail_open => return None,
                     Err(spent) => (format!("failed messageExpression: {spent}"), Reason::Invalid),
                 },
             };
@@ -120,16 +120,16 @@ impl Policy<Validations> {
         Ok(failures.collect())
     }
 
-    fn annotate(&self, given: &Given, judgement: &mut Evaluation) -> Result<(), Spent> {
-        let mut round = Round::new(given.clone(), &self.variables, Meter::new(limit::REQUEST));
+    fn annotate(&self, activation: &Activation, evaluation: &mut Evaluation) -> Result<(), BudgetExceeded> {
+        let mut evaluator = Evaluator::new(activation.clone(), &self.variables, Meter::new(limit::REQUEST));
         for Annotation { key, value } in &self.rules.annotations {
-            match round.value(value)? {
+            match evaluator.value(value)? {
                 Ok(Value::String(text)) if !text.trim().is_empty() => {
-                    judgement.annotations.push((key.clone(), text.trim().to_owned()));
+                    evaluation.annotations.push((key.clone(), text.trim().to_owned()));
                 }
                 Ok(_) => {}
-                Err(_) if self.may_fail => {}
-                Err(why) => judgement.broken.push(why),
+                Err(_) if self.fail_open => {}
+                Err(reason) => evaluation.annotation_errors.push(reason),
             }
         }
         Ok(())
@@ -141,11 +141,12 @@ impl Policy<Validations> {
 impl Validation {
     fn read(validation: &Json, names: &Names) -> Self {
         let text = |key: &str| validation[key].as_str().unwrap_or_default();
-        let worded = text("messageExpression");
+        let message_expression = text("messageExpression");
         Self {
             expression: Compiled::new(names, text("expression"), &[Type::Bool]),
             message: text("message").trim().to_owned(),
-            worded: (!worded.is_empty()).then(|| Compiled::new(names, worded, &[Type::String])),
+            message_expression: (!message_expression.is_empty())
+                .then(|| Compiled::new(names, message_expression, &[Type::String])),
             reason: match text("reason") {
                 "" => Reason::Invalid,
                 reason => reason.to_owned().into(),
@@ -154,9 +155,9 @@ impl Validation {
     }
 
     /// The denial message: the message expression's result if it is valid, otherwise the policy's static message.
-    fn say(&self, round: &mut Round) -> Result<String, Spent> {
-        if let Some(worded) = &self.worded
-            && let Ok(Value::String(text)) = round.value(worded)?
+    fn denial_message(&self, evaluator: &mut Evaluator) -> Result<String, BudgetExceeded> {
+        if let Some(message_expression) = &self.message_expression
+            && let Ok(Value::String(text)) = evaluator.value(message_expression)?
         {
             let text = text.trim();
             if !text.is_empty() && text.len() <= MAX_MESSAGE && !text.contains('\n') {

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::super::Attributes;
 use super::super::matching::Matched;
-use super::super::versioned::Seen;
+use super::super::versioned::VersionedObjects;
 use super::configured::Webhook;
 use super::review::{self, ReviewResponse, Verdict, Version};
 use crate::webhooks::Clients;
@@ -18,11 +18,11 @@ use crate::webhooks::client::TIMEOUT;
 
 /// Why a webhook call did not allow the write.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(super) enum CallError {
     /// The webhook returned no valid response. Its `failurePolicy` decides the outcome.
-    Unanswered(String),
+    CallFailed(String),
     /// The webhook denied the request, or must not be called.
-    Refused(Status),
+    Rejected(Status),
 }
 
 /// A call to a webhook.
@@ -30,7 +30,7 @@ pub(super) struct Call<'a> {
     pub(super) webhook: &'a Webhook,
     pub(super) attributes: &'a Attributes<'a>,
     pub(super) matched: &'a Matched,
-    pub(super) seen: &'a Seen<'a>,
+    pub(super) seen: &'a VersionedObjects<'a>,
     /// Whether the webhook may change the object.
     pub(super) mutating: bool,
 }
@@ -39,45 +39,45 @@ pub(super) struct Call<'a> {
 
 impl Call<'_> {
     /// Calls the webhook and records its warnings and audit annotations. A returned verdict allows the write.
-    pub(super) async fn ask(&self, clients: &Clients) -> Result<Verdict, Refusal> {
+    pub(super) async fn invoke(&self, clients: &Clients) -> Result<Verdict, CallError> {
         let Self { webhook, attributes, .. } = self;
         if attributes.dry_run {
             check_dry_run(&webhook.name, webhook.side_effects.as_deref())?;
         }
         let version = Version::of(&webhook.review_versions).ok_or_else(|| {
-            let why = "webhook does not accept known AdmissionReview versions (v1, v1beta1)";
-            Refusal::Unanswered(format!("could not create admission objects: {why}"))
+            let reason = "webhook does not accept known AdmissionReview versions (v1, v1beta1)";
+            CallError::CallFailed(format!("could not create admission objects: {reason}"))
         })?;
         let target = webhook.target.as_ref();
-        let target = target.map_err(|why| Refusal::Unanswered(format!("could not get REST client: {why}")))?;
+        let target = target.map_err(|reason| CallError::CallFailed(format!("could not get REST client: {reason}")))?;
         let context = attributes.context;
         let uid = Uuid::new_v4().to_string();
-        let question = review::ask(version, &uid, self.matched, attributes, self.seen);
+        let request = review::build(version, &uid, self.matched, attributes, self.seen);
         let span = context.step("admit.webhook");
         span.attribute("configuration", webhook.configuration.clone());
         span.attribute("webhook", webhook.name.clone());
         let deadline = context.deadline.min(Instant::now() + webhook.timeout.unwrap_or(TIMEOUT));
-        let answer = clients.post::<ReviewResponse>(target, question.into(), deadline, true).instrument(span).await;
-        let answer = answer.map_err(|why| Refusal::Unanswered(format!("failed to call webhook: {why}")))?;
-        let verdict = answer
+        let response = clients.post::<ReviewResponse>(target, request.into(), deadline, true).instrument(span).await;
+        let response = response.map_err(|reason| CallError::CallFailed(format!("failed to call webhook: {reason}")))?;
+        let verdict = response
             .verify(version, &uid, self.mutating)
-            .map_err(|why| Refusal::Unanswered(format!("received invalid webhook response: {why}")))?;
+            .map_err(|reason| CallError::CallFailed(format!("received invalid webhook response: {reason}")))?;
         for (key, value) in &verdict.annotations {
             context.annotate(&format!("{}/{key}", webhook.name), value);
         }
         verdict.warnings.iter().for_each(|warning| context.warn(warning));
-        if verdict.allowed { Ok(verdict) } else { Err(Refusal::Refused(denied(&webhook.name, verdict.status))) }
+        if verdict.allowed { Ok(verdict) } else { Err(CallError::Rejected(denied(&webhook.name, verdict.status))) }
     }
 }
 
 /// A webhook with side effects cannot be called for a dry run.
-fn check_dry_run(name: &str, side_effects: Option<&str>) -> Result<(), Refusal> {
+fn check_dry_run(name: &str, side_effects: Option<&str>) -> Result<(), CallError> {
     match side_effects {
         Some("None" | "NoneOnDryRun") => Ok(()),
-        None => Err(Refusal::Unanswered("Webhook SideEffects is nil".to_owned())),
+        None => Err(CallError::CallFailed("Webhook SideEffects is nil".to_owned())),
         Some(_) => {
-            let why = format!("admission webhook {} does not support dry run", quote(name));
-            Err(Refusal::Refused(Status::bad_request(why)))
+            let reason = format!("admission webhook {} does not support dry run", quote(name));
+            Err(CallError::Rejected(Status::bad_request(reason)))
         }
     }
 }
@@ -102,12 +102,12 @@ fn denied(name: &str, status: Option<Status>) -> Status {
 }
 
 /// The error for a failed webhook call.
-pub(super) fn unanswered(webhook: &Webhook, why: &str) -> Status {
-    Status::internal(format!("failed calling webhook {}: {why}", quote(&webhook.name)))
+pub(super) fn call_failed(webhook: &Webhook, reason: &str) -> Status {
+    Status::internal(format!("failed calling webhook {}: {reason}", quote(&webhook.name)))
 }
 
 /// The error when the whole request's deadline has passed.
-pub(super) fn too_late() -> Status {
+pub(super) fn deadline_exceeded() -> Status {
     Status::timeout("request did not complete within requested timeout", 0)
 }
 
@@ -116,29 +116,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dry_run_asks_nobody_with_other_effects() {
+    fn dry_run_rejects_webhooks_with_side_effects() {
         for harmless in ["None", "NoneOnDryRun"] {
             assert!(check_dry_run("x", Some(harmless)).is_ok());
         }
-        let Err(Refusal::Refused(status)) = check_dry_run("x", Some("Some")) else { panic!() };
+        let Err(CallError::Rejected(status)) = check_dry_run("x", Some("Some")) else { panic!() };
         assert_eq!((status.code, &*status.message), (400, "admission webhook \"x\" does not support dry run"));
-        assert!(matches!(check_dry_run("x", None), Err(Refusal::Unanswered(_))));
+        assert!(matches!(check_dry_run("x", None), Err(CallError::CallFailed(_))));
     }
 
     /// The cases of upstream's `TestToStatusErr`.
     #[test]
-    fn a_refusal_names_the_webhook() {
-        let told = |status: Value| {
+    fn denial_names_the_webhook() {
+        let reported = |status: Value| {
             let status = denied("test", serde_json::from_value(status).unwrap());
             (status.code, status.status, status.message)
         };
         let failure = |code: u16, message: &str| (code, "Failure".to_owned(), message.to_owned());
         let bare = failure(400, "admission webhook \"test\" denied the request without explanation");
-        assert_eq!(told(Value::Null), bare);
-        assert_eq!(told(json!({"code": 200, "status": "Success"})), bare);
-        let refused = failure(400, "admission webhook \"test\" denied the request: message");
-        assert_eq!(told(json!({"message": "message", "reason": "reason"})), refused);
-        let refused = failure(403, "admission webhook \"test\" denied the request: reason");
-        assert_eq!(told(json!({"code": 403, "reason": "reason"})), refused);
+        assert_eq!(reported(Value::Null), bare);
+        assert_eq!(reported(json!({"code": 200, "status": "Success"})), bare);
+        let rejected = failure(400, "admission webhook \"test\" denied the request: message");
+        assert_eq!(reported(json!({"message": "message", "reason": "reason"})), rejected);
+        let rejected = failure(403, "admission webhook \"test\" denied the request: reason");
+        assert_eq!(reported(json!({"code": 403, "reason": "reason"})), rejected);
     }
 }

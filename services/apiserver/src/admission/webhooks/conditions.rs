@@ -5,9 +5,9 @@ use std::sync::Arc;
 use trireme_machinery::status::Status;
 
 use super::super::Attributes;
-use super::super::expressions::Given;
+use super::super::expressions::Activation;
 use super::super::matching::Matched;
-use super::super::versioned::Seen;
+use super::super::versioned::VersionedObjects;
 use super::configured::Webhook;
 use crate::auth::Authorizer;
 
@@ -17,13 +17,13 @@ pub(super) async fn hold(
     webhook: &Webhook,
     attributes: &Attributes<'_>,
     matched: &Matched,
-    seen: &Seen<'_>,
+    seen: &VersionedObjects<'_>,
     authorizer: &Authorizer,
 ) -> Result<bool, Status> {
     if webhook.conditions.is_empty() {
         return Ok(true);
     }
-    let given = Given::new(attributes, &matched.gvk, seen, authorizer);
-    let held = given.settle(|| webhook.conditions.hold(&given, &Arc::default())).await;
-    held.map_err(|why| Status::forbidden(&attributes.kind.group_resource(), attributes.object_name(), why))
+    let activation = Activation::new(attributes, &matched.gvk, seen, authorizer);
+    let held = activation.settle(|| webhook.conditions.hold(&activation, &Arc::default())).await;
+    held.map_err(|reason| Status::forbidden(&attributes.kind.group_resource(), attributes.object_name(), reason))
 }

@@ -32,7 +32,7 @@ pub(super) struct Webhook {
     /// Its declared `sideEffects`.
     pub(super) side_effects: Option<String>,
     /// Whether writes proceed if the call fails.
-    pub(super) may_fail: bool,
+    pub(super) fail_open: bool,
     /// The call timeout.
     pub(super) timeout: Option<Duration>,
     /// Whether it is reinvoked after later changes to the object.
@@ -85,7 +85,7 @@ impl Webhook {
     }
 
     fn read(webhook: &Value, configuration: &str, id: String) -> Self {
-        let may_fail = webhook["failurePolicy"] == "Ignore";
+        let fail_open = webhook["failurePolicy"] == "Ignore";
         Self {
             name: webhook["name"].as_str().unwrap_or_default().to_owned(),
             configuration: configuration.to_owned(),
@@ -94,10 +94,10 @@ impl Webhook {
             target: Target::read(&webhook["clientConfig"]),
             review_versions: tree::texts(webhook, &["admissionReviewVersions"]),
             side_effects: webhook["sideEffects"].as_str().map(str::to_owned),
-            may_fail,
+            fail_open,
             timeout: webhook["timeoutSeconds"].as_u64().map(Duration::from_secs),
             is_reinvoked: webhook["reinvocationPolicy"] == "IfNeeded",
-            conditions: Conditions::read(&webhook["matchConditions"], &Names::new(false).with_authorizer(), may_fail),
+            conditions: Conditions::read(&webhook["matchConditions"], &Names::new(false).with_authorizer(), fail_open),
         }
     }
 }
@@ -107,21 +107,21 @@ mod tests {
     use serde_json::json;
     use trireme_kinds::Registry;
 
-    use super::super::super::testing::Behind;
+    use super::super::super::testing::FakeStore;
     use super::*;
 
     #[test]
-    fn configurations_come_by_name_and_webhooks_as_they_stand() {
+    fn webhooks_are_ordered_by_configuration_name_and_position() {
         let configuration = |name: &str, webhooks: &[&str]| {
             let webhooks: Vec<Value> = webhooks.iter().map(|name| json!({"name": name})).collect();
             json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
                 "metadata": {"name": name}, "webhooks": webhooks})
         };
-        let behind = Behind::seen(vec![configuration("b", &["z", "a", "z"]), configuration("a", &["m"])]);
+        let store = FakeStore::seen(vec![configuration("b", &["z", "a", "z"]), configuration("a", &["m"])]);
         let kind = Registry::builtin()
             .by_resource("admissionregistration.k8s.io", "v1", "mutatingwebhookconfigurations")
             .unwrap();
-        let configured = Configured::new(behind, kind);
+        let configured = Configured::new(store, kind);
         let ids: Vec<String> = configured.now().iter().map(|webhook| webhook.id.clone()).collect();
         assert_eq!(ids, ["a/m/0", "b/z/0", "b/a/0", "b/z/1"]);
     }

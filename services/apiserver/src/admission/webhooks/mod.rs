@@ -21,7 +21,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
 use super::matching::{Matched, Matcher, is_exempt};
-use super::versioned::Seen;
+use super::versioned::VersionedObjects;
 use super::{Attributes, configuration};
 use crate::auth::Authorizer;
 use crate::contract::Objects;
@@ -51,15 +51,15 @@ struct Settings {
 
 /// The webhooks of one kind of configuration.
 struct Webhooks {
-    asking: WebhookDispatcher,
+    dispatcher: WebhookDispatcher,
     configured: Configured,
 }
 
 // === impl Webhooks ===
 
 impl Webhooks {
-    fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
-        Self { asking, configured: Configured::new(objects, configurations) }
+    fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, dispatcher: WebhookDispatcher) -> Self {
+        Self { dispatcher, configured: Configured::new(objects, configurations) }
     }
 
     /// Loads the credentials used to authenticate to webhooks.
@@ -71,15 +71,15 @@ impl Webhooks {
             return Ok(());
         }
         if !path.is_absolute() {
-            let why = "must be an absolute file path";
-            return Err(field::invalid(&Path::new("kubeConfigFile"), &path, why).to_string());
+            let reason = "must be an absolute file path";
+            return Err(field::invalid(&Path::new("kubeConfigFile"), &path, reason).to_string());
         }
-        self.asking.clients = self.asking.clients.identified(Identities::load(&path)?);
+        self.dispatcher.clients = self.dispatcher.clients.identified(Identities::load(&path)?);
         Ok(())
     }
 
     /// The webhooks that may apply to a write.
-    fn about(&self, attributes: &Attributes<'_>) -> Arc<[Webhook]> {
+    fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[Webhook]> {
         if is_exempt(attributes) { Arc::default() } else { self.configured.now() }
     }
 
@@ -88,11 +88,11 @@ impl Webhooks {
         &self,
         webhook: &Webhook,
         attributes: &'a Attributes<'_>,
-    ) -> Result<Option<(Matched, Seen<'a>)>, Status> {
+    ) -> Result<Option<(Matched, VersionedObjects<'a>)>, Status> {
         let criteria = webhook.criteria.as_ref().map_err(Status::internal)?;
-        let Some(matched) = self.asking.matcher.find(criteria, attributes).await? else { return Ok(None) };
-        let seen = Seen::new(&self.asking.converter, &matched, attributes).await?;
-        let holds = conditions::hold(webhook, attributes, &matched, &seen, &self.asking.authorizer).await?;
+        let Some(matched) = self.dispatcher.matcher.find(criteria, attributes).await? else { return Ok(None) };
+        let seen = VersionedObjects::new(&self.dispatcher.converter, &matched, attributes).await?;
+        let holds = conditions::hold(webhook, attributes, &matched, &seen, &self.dispatcher.authorizer).await?;
         Ok(holds.then_some((matched, seen)))
     }
 }

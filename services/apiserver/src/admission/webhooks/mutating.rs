@@ -17,9 +17,9 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 
 use super::super::matching::Matched;
-use super::super::versioned::Seen;
+use super::super::versioned::VersionedObjects;
 use super::super::{Attributes, Plugin};
-use super::call::{self, Call, Refusal};
+use super::call::{self, Call, CallError};
 use super::configured::Webhook;
 use super::review::Verdict;
 use super::{WebhookDispatcher, Webhooks};
@@ -52,20 +52,20 @@ struct Changed {
 impl MutatingAdmissionWebhook {
     /// Calls the webhooks of `configurations`.
     #[must_use]
-    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
-        Self { webhooks: Webhooks::new(objects.clone(), configurations, asking), objects }
+    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, dispatcher: WebhookDispatcher) -> Self {
+        Self { webhooks: Webhooks::new(objects.clone(), configurations, dispatcher), objects }
     }
 
     /// Calls one webhook. Returns `None` if it changes nothing.
-    async fn ask(
+    async fn invoke(
         &self,
         webhook: &Webhook,
         attributes: &Attributes<'_>,
         matched: &Matched,
-        seen: &Seen<'_>,
-    ) -> Result<Option<Changed>, Refusal> {
-        let asking = &self.webhooks.asking;
-        let verdict = Call { webhook, attributes, matched, seen, mutating: true }.ask(&asking.clients).await?;
+        seen: &VersionedObjects<'_>,
+    ) -> Result<Option<Changed>, CallError> {
+        let dispatcher = &self.webhooks.dispatcher;
+        let verdict = Call { webhook, attributes, matched, seen, mutating: true }.invoke(&dispatcher.clients).await?;
         let Some(patch) = read_patch(&verdict)? else { return Ok(None) };
         let Some(object) = seen.object.as_deref() else {
             let name = quote(&webhook.name);
@@ -74,7 +74,7 @@ impl MutatingAdmissionWebhook {
             )));
         };
         if verdict.patch_type != "JSONPatch" {
-            return Err(Refusal::Unanswered(format!("unsupported patch type {}", quote(&verdict.patch_type))));
+            return Err(CallError::CallFailed(format!("unsupported patch type {}", quote(&verdict.patch_type))));
         }
         let kind = matched.body(&self.objects.reader().kinds());
         let kind = kind.ok_or_else(|| internal(format!("no kind {} is registered", matched.gvk)))?;
@@ -87,28 +87,29 @@ impl MutatingAdmissionWebhook {
         let differs = changed != *object;
         kind.default(&mut changed);
         if matched.gvk != attributes.gvk() {
-            let converted = asking.converter.convert(&matched.kind, attributes.kind, changed).await;
+            let converted = dispatcher.converter.convert(&matched.kind, attributes.kind, changed).await;
             changed = converted.map_err(|status| internal(status.message))?;
         }
         Ok(Some(Changed { object: changed, differs, patch: verdict.patch }))
     }
 }
 
-fn internal(why: String) -> Refusal {
-    Refusal::Refused(Status::internal(why))
+fn internal(reason: String) -> CallError {
+    CallError::Rejected(Status::internal(reason))
 }
 
 /// A verdict's patch, or `None` if it is empty.
-fn read_patch(verdict: &Verdict) -> Result<Option<Patch>, Refusal> {
+fn read_patch(verdict: &Verdict) -> Result<Option<Patch>, CallError> {
     if verdict.patch.is_empty() {
         return Ok(None);
     }
-    let refused = |why: String| Refusal::Unanswered(format!("received undecodable patch in webhook response: {why}"));
-    let patch: Value = deep::from_slice(&verdict.patch).map_err(|error| refused(error.to_string()))?;
+    let rejected =
+        |reason: String| CallError::CallFailed(format!("received undecodable patch in webhook response: {reason}"));
+    let patch: Value = deep::from_slice(&verdict.patch).map_err(|error| rejected(error.to_string()))?;
     if patch == json!([]) {
         return Ok(None);
     }
-    Patch::decode(&patch).map(Some).map_err(|error| refused(error.to_string()))
+    Patch::decode(&patch).map(Some).map_err(|error| rejected(error.to_string()))
 }
 
 #[async_trait]
@@ -126,7 +127,7 @@ impl Plugin for MutatingAdmissionWebhook {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        let webhooks = self.webhooks.about(attributes);
+        let webhooks = self.webhooks.applicable(attributes);
         if webhooks.is_empty() {
             return Ok(());
         }
@@ -138,11 +139,11 @@ impl Plugin for MutatingAdmissionWebhook {
             if second && !attributes.reinvocation.webhooks.is_due(&webhook.id) {
                 continue;
             }
-            let asked = match self.webhooks.seen(webhook, attributes).await? {
-                Some((matched, seen)) => self.ask(webhook, attributes, &matched, &seen).await,
+            let matching = match self.webhooks.seen(webhook, attributes).await? {
+                Some((matched, seen)) => self.invoke(webhook, attributes, &matched, &seen).await,
                 None => continue,
             };
-            let differs = matches!(&asked, Ok(Some(changed)) if changed.differs);
+            let differs = matches!(&matching, Ok(Some(changed)) if changed.differs);
             let (configuration, name) = (quote(&webhook.configuration), quote(&webhook.name));
             let at = format!("round_{}_index_{index}", u8::from(second));
             let key = format!("{ANNOTATION}{at}");
@@ -156,7 +157,7 @@ impl Plugin for MutatingAdmissionWebhook {
             if webhook.is_reinvoked {
                 attributes.reinvocation.webhooks.await_changes(&webhook.id);
             }
-            match asked {
+            match matching {
                 Ok(None) => {}
                 Ok(Some(changed)) => {
                     if context.audit.level >= Level::Request {
@@ -168,15 +169,15 @@ impl Plugin for MutatingAdmissionWebhook {
                     }
                     attributes.replace(changed.object);
                 }
-                Err(Refusal::Refused(status)) => return Err(status),
-                Err(Refusal::Unanswered(why)) if webhook.may_fail => {
-                    tracing::warn!(webhook = webhook.name, %why, "failed calling webhook; failing open");
+                Err(CallError::Rejected(status)) => return Err(status),
+                Err(CallError::CallFailed(reason)) if webhook.fail_open => {
+                    tracing::warn!(webhook = webhook.name, %reason, "failed calling webhook; failing open");
                     context.annotate(&format!("failed-open.{key}"), &webhook.name);
                     if context.deadline <= Instant::now() {
-                        return Err(call::too_late());
+                        return Err(call::deadline_exceeded());
                     }
                 }
-                Err(Refusal::Unanswered(why)) => return Err(call::unanswered(webhook, &why)),
+                Err(CallError::CallFailed(reason)) => return Err(call::call_failed(webhook, &reason)),
             }
         }
         if attributes.reinvocation.wanted && !second {

@@ -13,7 +13,7 @@ use trireme_machinery::status::Status;
 use super::super::Attributes;
 use super::super::matching::Matched;
 use super::super::request::Request;
-use super::super::versioned::Seen;
+use super::super::versioned::VersionedObjects;
 use crate::webhooks::review::{Review, check_uid};
 
 const GROUP: &str = "admission.k8s.io";
@@ -32,12 +32,12 @@ pub(super) enum Version {
 struct ReviewRequest<'a> {
     kind: &'static str,
     api_version: String,
-    request: Question<'a>,
+    request: AdmissionReview<'a>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Question<'a> {
+struct AdmissionReview<'a> {
     uid: &'a str,
     #[serde(flatten)]
     request: Request<'a>,
@@ -102,17 +102,17 @@ impl Version {
 }
 
 /// Builds the AdmissionReview request.
-pub(super) fn ask(
+pub(super) fn build(
     version: Version,
     uid: &str,
     matched: &Matched,
     attributes: &Attributes<'_>,
-    seen: &Seen<'_>,
+    seen: &VersionedObjects<'_>,
 ) -> Vec<u8> {
     let review = ReviewRequest {
         kind: KIND,
         api_version: format!("{GROUP}/{}", version.as_str()),
-        request: Question {
+        request: AdmissionReview {
             uid,
             request: Request::new(attributes, &matched.kind, &matched.gvk),
             object: seen.object.as_deref(),
@@ -151,7 +151,7 @@ impl ReviewResponse {
 
 /// Only a mutating webhook may send a patch, and it must specify the patch type.
 fn check_patch(mutating: bool, patch: &[u8], patch_type: Option<&str>) -> Result<(), String> {
-    let why = match (mutating, patch.is_empty(), patch_type) {
+    let reason = match (mutating, patch.is_empty(), patch_type) {
         (true, false, None) => "webhook returned response.patch but not response.patchType",
         (true, true, Some(_)) => "webhook returned response.patchType but not response.patch",
         (true, false, Some("")) => "webhook returned invalid response.patchType of \"\"",
@@ -159,7 +159,7 @@ fn check_patch(mutating: bool, patch: &[u8], patch_type: Option<&str>) -> Result
         (false, true, Some(_)) => "validating webhook may not return response.patchType",
         _ => return Ok(()),
     };
-    Err(why.to_owned())
+    Err(reason.to_owned())
 }
 
 #[cfg(test)]

@@ -2,24 +2,24 @@ use serde_json::json;
 use trireme_kinds::Registry;
 
 use super::*;
-use crate::admission::versioned::Shown;
+use crate::admission::versioned::VersionedObject;
 use crate::admission::{Operation, Reinvocation, Versions};
 use crate::contract::{Context, RequestInfo, UserInfo};
 
 const UID: &str = "u-1";
 
-fn verify(version: Version, mutating: bool, answer: Value) -> Result<Verdict, String> {
-    serde_json::from_value::<ReviewResponse>(answer).unwrap().verify(version, UID, mutating)
+fn verify(version: Version, mutating: bool, response: Value) -> Result<Verdict, String> {
+    serde_json::from_value::<ReviewResponse>(response).unwrap().verify(version, UID, mutating)
 }
 
 /// The cases and messages of upstream's `TestVerifyAdmissionResponse`.
 #[test]
-fn an_answer_is_refused_in_upstreams_words() {
-    let answer = |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": KIND, "response": response});
+fn invalid_response_errors_match_upstream() {
+    let reply = |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": KIND, "response": response});
     let patch = STANDARD.encode("[]");
-    for (mutating, told, why) in [
+    for (mutating, reported, reason) in [
         (true, json!({}), "webhook response was absent"),
-        (true, answer(json!({"uid": "2"})), "expected response.uid=\"u-1\", got \"2\""),
+        (true, reply(json!({"uid": "2"})), "expected response.uid=\"u-1\", got \"2\""),
         (
             false,
             json!({"response": {"uid": UID, "allowed": true}}),
@@ -27,34 +27,34 @@ fn an_answer_is_refused_in_upstreams_words() {
         ),
         (
             true,
-            answer(json!({"uid": UID, "patch": patch})),
+            reply(json!({"uid": UID, "patch": patch})),
             "webhook returned response.patch but not response.patchType",
         ),
         (
             true,
-            answer(json!({"uid": UID, "patchType": "JSONPatch"})),
+            reply(json!({"uid": UID, "patchType": "JSONPatch"})),
             "webhook returned response.patchType but not response.patch",
         ),
         (
             true,
-            answer(json!({"uid": UID, "patch": patch, "patchType": ""})),
+            reply(json!({"uid": UID, "patch": patch, "patchType": ""})),
             "webhook returned invalid response.patchType of \"\"",
         ),
-        (false, answer(json!({"uid": UID, "patch": patch})), "validating webhook may not return response.patch"),
+        (false, reply(json!({"uid": UID, "patch": patch})), "validating webhook may not return response.patch"),
         (
             false,
-            answer(json!({"uid": UID, "patchType": "JSONPatch"})),
+            reply(json!({"uid": UID, "patchType": "JSONPatch"})),
             "validating webhook may not return response.patchType",
         ),
     ] {
-        assert_eq!(verify(Version::V1, mutating, told).unwrap_err(), why);
+        assert_eq!(verify(Version::V1, mutating, reported).unwrap_err(), reason);
     }
-    let allowed = answer(json!({"uid": UID, "allowed": true, "patch": patch, "patchType": "JSONPatch"}));
+    let allowed = reply(json!({"uid": UID, "allowed": true, "patch": patch, "patchType": "JSONPatch"}));
     let verdict = verify(Version::V1, true, allowed).unwrap();
     assert!(verdict.allowed && verdict.patch == b"[]");
-    let refused =
-        answer(json!({"uid": UID, "allowed": null, "status": {"code": 403, "message": null, "details": null}}));
-    let verdict = verify(Version::V1, false, refused).unwrap();
+    let rejected =
+        reply(json!({"uid": UID, "allowed": null, "status": {"code": 403, "message": null, "details": null}}));
+    let verdict = verify(Version::V1, false, rejected).unwrap();
     assert_eq!((verdict.allowed, verdict.status.unwrap().code), (false, 403), "null is nothing");
     // v1beta1 accepts a response without kind, uid or patch type.
     let verdict = verify(Version::V1Beta1, true, json!({"response": {"patch": patch}})).unwrap();
@@ -63,7 +63,7 @@ fn an_answer_is_refused_in_upstreams_words() {
 }
 
 #[test]
-fn the_question_says_who_does_what() {
+fn review_contains_user_and_operation() {
     let mut user = UserInfo::new("alice", &["devs"]);
     user.extra.insert("scopes".to_owned(), vec!["a".to_owned()]);
     let context = Context::new(RequestInfo::default(), user);
@@ -85,9 +85,9 @@ fn the_question_says_who_does_what() {
         versions: Versions::default(),
     };
     let matched = Matched { kind: kind("v2"), gvk: kind("v2").gvk() };
-    let shown = json!({"as": "v2"});
-    let seen = Seen { object: Some(Shown::Own(&shown)), old: None };
-    let asked: Value = serde_json::from_slice(&ask(Version::V1, UID, &matched, &attributes, &seen)).unwrap();
+    let rendered = json!({"as": "v2"});
+    let seen = VersionedObjects { object: Some(VersionedObject::Own(&rendered)), old: None };
+    let requested: Value = serde_json::from_slice(&build(Version::V1, UID, &matched, &attributes, &seen)).unwrap();
     let kind = |version: &str| json!({"group": "autoscaling", "version": version, "kind": "HorizontalPodAutoscaler"});
     let resource =
         |version: &str| json!({"group": "autoscaling", "version": version, "resource": "horizontalpodautoscalers"});
@@ -101,5 +101,5 @@ fn the_question_says_who_does_what() {
         "object": {"as": "v2"}, "oldObject": null,
         "dryRun": true, "options": {"kind": "CreateOptions"},
     });
-    assert_eq!(asked, json!({"kind": KIND, "apiVersion": "admission.k8s.io/v1", "request": request}));
+    assert_eq!(requested, json!({"kind": KIND, "apiVersion": "admission.k8s.io/v1", "request": request}));
 }

@@ -10,9 +10,9 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
 use super::super::matching::Matched;
-use super::super::versioned::Seen;
+use super::super::versioned::VersionedObjects;
 use super::super::{Attributes, Operation, Plugin};
-use super::call::{self, Call, Refusal};
+use super::call::{self, Call, CallError};
 use super::configured::Webhook;
 use super::{WebhookDispatcher, Webhooks};
 use crate::contract::Objects;
@@ -30,29 +30,29 @@ pub(crate) struct ValidatingAdmissionWebhook {
 impl ValidatingAdmissionWebhook {
     /// Calls the webhooks of `configurations`.
     #[must_use]
-    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, asking: WebhookDispatcher) -> Self {
-        Self { webhooks: Webhooks::new(objects, configurations, asking) }
+    pub(crate) fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, dispatcher: WebhookDispatcher) -> Self {
+        Self { webhooks: Webhooks::new(objects, configurations, dispatcher) }
     }
 
     /// Calls one webhook. The index is its position among the matching webhooks.
-    async fn ask(
+    async fn invoke(
         &self,
         index: usize,
         webhook: &Webhook,
         attributes: &Attributes<'_>,
         matched: &Matched,
-        seen: &Seen<'_>,
+        seen: &VersionedObjects<'_>,
     ) -> Result<(), Status> {
         let call = Call { webhook, attributes, matched, seen, mutating: false };
-        match call.ask(&self.webhooks.asking.clients).await {
+        match call.invoke(&self.webhooks.dispatcher.clients).await {
             Ok(_) => Ok(()),
-            Err(Refusal::Refused(status)) => Err(status),
-            Err(Refusal::Unanswered(why)) if webhook.may_fail => {
-                tracing::warn!(webhook = webhook.name, %why, "failed calling webhook; failing open");
+            Err(CallError::Rejected(status)) => Err(status),
+            Err(CallError::CallFailed(reason)) if webhook.fail_open => {
+                tracing::warn!(webhook = webhook.name, %reason, "failed calling webhook; failing open");
                 attributes.context.annotate(&format!("{ANNOTATION}round_0_index_{index}"), &webhook.name);
                 Ok(())
             }
-            Err(Refusal::Unanswered(why)) => Err(call::unanswered(webhook, &why)),
+            Err(CallError::CallFailed(reason)) => Err(call::call_failed(webhook, &reason)),
         }
     }
 }
@@ -72,21 +72,22 @@ impl Plugin for ValidatingAdmissionWebhook {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let webhooks = self.webhooks.about(attributes);
-        let mut asked = Vec::new();
+        let webhooks = self.webhooks.applicable(attributes);
+        let mut matching = Vec::new();
         for webhook in webhooks.iter() {
             if let Some((matched, seen)) = self.webhooks.seen(webhook, attributes).await? {
-                asked.push((webhook, matched, seen));
+                matching.push((webhook, matched, seen));
             }
         }
-        if asked.is_empty() {
+        if matching.is_empty() {
             return Ok(());
         }
         if attributes.context.deadline <= Instant::now() {
-            return Err(call::too_late());
+            return Err(call::deadline_exceeded());
         }
-        let calls = asked.iter().enumerate();
-        let calls = calls.map(|(index, (webhook, matched, seen))| self.ask(index, webhook, attributes, matched, seen));
+        let calls = matching.iter().enumerate();
+        let calls =
+            calls.map(|(index, (webhook, matched, seen))| self.invoke(index, webhook, attributes, matched, seen));
         join_all(calls).await.into_iter().collect()
     }
 }

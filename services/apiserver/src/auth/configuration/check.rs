@@ -7,11 +7,11 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 use trireme_machinery::{duration, names};
 
-use super::{Configuration, ConnectionInfo, Hook, Length, SECOND, TYPES, WEBHOOK};
+use super::{Configuration, ConnectionInfo, Hook, Nanoseconds, SECOND, TYPES, WEBHOOK};
 use crate::auth::webhook::Conditions;
 
 /// The maximum timeout for one attempt.
-const LONGEST: i64 = 30 * SECOND;
+const MAX_TIMEOUT: i64 = 30 * SECOND;
 
 /// All validation errors.
 pub(super) fn all(configuration: &Configuration) -> ErrorList {
@@ -33,21 +33,21 @@ pub(super) fn all(configuration: &Configuration) -> ErrorList {
             errors.push(wrong);
             continue;
         }
-        let unfit = names::is_dns1123_subdomain(name);
+        let problems = names::is_dns1123_subdomain(name);
         if name.is_empty() {
             errors.push(field::required(&at.child("name"), ""));
         } else if !seen.insert(name) {
             errors.push(field::duplicate(&at.child("name"), name));
-        } else if !unfit.is_empty() {
-            let why = format!("authorizer name is invalid: {}", unfit.join(", "));
-            errors.push(field::invalid(&at.child("name"), name, why));
+        } else if !problems.is_empty() {
+            let reason = format!("authorizer name is invalid: {}", problems.join(", "));
+            errors.push(field::invalid(&at.child("name"), name, reason));
         }
         match (&entry.webhook, kind == WEBHOOK) {
             (Some(hook), true) => check(hook, &at, &mut errors),
             (None, true) => errors.push(field::required(&at.child("webhook"), "required when type=Webhook")),
             (Some(_), false) => {
-                let why = "may only be specified when type=Webhook";
-                errors.push(field::invalid(&at.child("webhook"), "non-null", why));
+                let reason = "may only be specified when type=Webhook";
+                errors.push(field::invalid(&at.child("webhook"), "non-null", reason));
             }
             (None, false) => {}
         }
@@ -56,10 +56,10 @@ pub(super) fn all(configuration: &Configuration) -> ErrorList {
 }
 
 fn check(hook: &Hook, at: &Path, errors: &mut ErrorList) {
-    let mut wrong = |name: &str, length: Length, why: &str| {
-        errors.push(field::invalid(&at.child(name), &duration::format(length.0), why));
+    let mut wrong = |name: &str, length: Nanoseconds, reason: &str| {
+        errors.push(field::invalid(&at.child(name), &duration::format(length.0), reason));
     };
-    if hook.timeout.0 > LONGEST || hook.timeout.0 < 0 {
+    if hook.timeout.0 > MAX_TIMEOUT || hook.timeout.0 < 0 {
         wrong("timeout", hook.timeout, "must be > 0s and <= 30s");
     }
     for (name, ttl) in [("authorizedTTL", hook.authorized_ttl), ("unauthorizedTTL", hook.unauthorized_ttl)] {
@@ -67,12 +67,12 @@ fn check(hook: &Hook, at: &Path, errors: &mut ErrorList) {
             wrong(name, ttl, "must be > 0s");
         }
     }
-    if hook.timeout == Length::default() {
+    if hook.timeout == Nanoseconds::default() {
         errors.push(field::required(&at.child("timeout"), ""));
     }
     let mut one_of = |name: &str, value: &str, known: &[&str], missing: Option<&str>| match (value, missing) {
         ("", None) => {}
-        ("", Some(why)) => errors.push(field::required(&at.child(name), why)),
+        ("", Some(reason)) => errors.push(field::required(&at.child(name), reason)),
         _ if known.contains(&value) => {}
         _ => errors.push(field::not_supported(&at.child(name), value, known)),
     };
@@ -81,13 +81,13 @@ fn check(hook: &Hook, at: &Path, errors: &mut ErrorList) {
     let written_for = &hook.match_condition_subject_access_review_version;
     one_of("matchConditionSubjectAccessReviewVersion", written_for, &["v1"], missing);
     one_of("failurePolicy", &hook.failure_policy, &["NoOpinion", "Deny"], Some(""));
-    check_place(&hook.connection_info, &at.child("connectionInfo"), errors);
+    check_connection_info(&hook.connection_info, &at.child("connectionInfo"), errors);
     if let Err(wrong) = Conditions::read(hook.conditions(), at) {
         errors.extend(wrong);
     }
 }
 
-fn check_place(info: &ConnectionInfo, at: &Path, errors: &mut ErrorList) {
+fn check_connection_info(info: &ConnectionInfo, at: &Path, errors: &mut ErrorList) {
     let file = info.kube_config_file.as_deref().filter(|file| !file.as_os_str().is_empty());
     let at_file = at.child("kubeConfigFile");
     match (info.kind.as_str(), file) {
@@ -97,12 +97,16 @@ fn check_place(info: &ConnectionInfo, at: &Path, errors: &mut ErrorList) {
         }
         // This does not work in upstream's API server either: there is no other server in the cluster to call.
         ("InClusterConfig", None) => {
-            errors.push(field::invalid(&at.child("type"), &info.kind, "the API server can't ask itself"));
+            errors.push(field::invalid(
+                &at.child("type"),
+                &info.kind,
+                "the API server cannot be its own authorization webhook",
+            ));
         }
         ("KubeConfigFile", None) => errors.push(field::required(&at_file, "")),
         ("KubeConfigFile", Some(file)) => {
-            if let Some(why) = unfit(file) {
-                errors.push(field::invalid(&at_file, file, why));
+            if let Some(reason) = path_error(file) {
+                errors.push(field::invalid(&at_file, file, reason));
             }
         }
         _ => {
@@ -112,7 +116,7 @@ fn check_place(info: &ConnectionInfo, at: &Path, errors: &mut ErrorList) {
 }
 
 /// Why a path is not a valid kubeconfig path.
-fn unfit(file: &FilePath) -> Option<String> {
+fn path_error(file: &FilePath) -> Option<String> {
     if !file.is_absolute() {
         return Some("must be an absolute path".to_owned());
     }

@@ -37,7 +37,7 @@ fn a_file_has_upstreams_defaults() {
 /// Based on the cases of upstream's `TestValidateAuthorizationConfiguration` and
 /// `TestValidateAndCompileMatchConditions`.
 #[test]
-fn what_is_wrong_is_told() {
+fn reports_validation_errors() {
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     let path = kubeconfig.path().to_str().unwrap();
     let hook = |change: Value| json!([webhook(path, change)]);
@@ -46,7 +46,7 @@ fn what_is_wrong_is_told() {
         hook(json!({"matchConditions": conditions, "matchConditionSubjectAccessReviewVersion": "v1"}))
     };
     let node = json!({"type": "Node", "name": "node"});
-    for (authorizers, why) in [
+    for (authorizers, reason) in [
         (json!([]), "authorizers: Required value: at least one authorization mode must be defined"),
         (json!([{"name": "a"}]), "authorizers[0].type: Required value"),
         (json!([node, node]), "authorizers[1].type: Duplicate value: \"Node\""),
@@ -76,7 +76,7 @@ fn what_is_wrong_is_told() {
             "authorizers[0].matchConditions[0].expression: Invalid value: \"request.user\": must evaluate to bool but got string",
         ),
     ] {
-        assert_eq!(read(authorizers).unwrap_err(), why);
+        assert_eq!(read(authorizers).unwrap_err(), reason);
     }
     assert!(read(hook(json!({"TTL": "1s"}))).unwrap_err().contains("unknown field `TTL`"));
     let (all, none) = ("[{type: AlwaysAllow, name: alwaysallow}]", "[{type: AlwaysDeny, name: alwaysdeny}]");
@@ -87,7 +87,7 @@ fn what_is_wrong_is_told() {
 
 /// The messages are those of upstream's `BuiltInAuthorizationOptions.Validate`.
 #[test]
-fn flags_say_the_same() {
+fn flags_yield_the_same_configuration() {
     let of = |flags: &[&str]| {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
         Configuration::of_flags(&config.authorization)
@@ -104,7 +104,7 @@ fn flags_say_the_same() {
     assert!(!hook.cache_authorized_requests && hook.cache_unauthorized_requests);
     assert_eq!((hook.subject_access_review_version.as_str(), hook.failure_policy.as_str()), ("v1beta1", "NoOpinion"));
     assert_eq!(names(found), ["default", "alwaysallow"]);
-    for (flag, why) in [
+    for (flag, reason) in [
         ("--authorization-mode=Nope", "authorization-mode \"Nope\" is not a valid mode"),
         ("--authorization-mode=RBAC,RBAC", "authorization-mode [\"RBAC\" \"RBAC\"] has mode specified more than once"),
         ("--authorization-mode=Webhook", "authorization-mode Webhook's authorization config file not passed"),
@@ -113,6 +113,6 @@ fn flags_say_the_same() {
             "cannot specify --authorization-webhook-config-file without mode Webhook",
         ),
     ] {
-        assert_eq!(of(&[flag]).unwrap_err(), why);
+        assert_eq!(of(&[flag]).unwrap_err(), reason);
     }
 }

@@ -69,7 +69,7 @@ mod tests {
     use trireme_machinery::meta::MIRROR;
 
     #[test]
-    fn finds_what_a_pod_needs() {
+    fn finds_pod_references() {
         let pod = json!({
             "metadata": {"name": "web"},
             "spec": {

@@ -11,7 +11,7 @@ use super::settings::{Issuer, Settings};
 use crate::outbound::trust;
 
 /// The maximum number of issuers.
-const MOST: usize = 64;
+const MAX_ISSUERS: usize = 64;
 /// The only audience match policy: one matching audience is enough.
 const MATCH_ANY: &str = "MatchAny";
 
@@ -19,8 +19,8 @@ const MATCH_ANY: &str = "MatchAny";
 /// used.
 pub(super) fn check(settings: &Settings, own: &[String]) -> Result<Vec<Rules>, String> {
     let (root, issuers) = (Path::new("jwt"), &settings.jwt);
-    if issuers.len() > MOST {
-        return Err(field::too_many(&root, issuers.len(), MOST).to_string());
+    if issuers.len() > MAX_ISSUERS {
+        return Err(field::too_many(&root, issuers.len(), MAX_ISSUERS).to_string());
     }
     let (mut errors, mut rules) = (ErrorList::new(), Vec::new());
     for (index, jwt) in issuers.iter().enumerate() {
@@ -41,41 +41,41 @@ pub(super) fn check(settings: &Settings, own: &[String]) -> Result<Vec<Rules>, S
         && !anonymous.conditions.is_empty()
     {
         let at = Path::new("anonymous").child("conditions");
-        let why = "enabled should be set to true when conditions are defined";
-        errors.push(field::invalid(&at, &anonymous.conditions, why));
+        let reason = "enabled should be set to true when conditions are defined";
+        errors.push(field::invalid(&at, &anonymous.conditions, reason));
     }
     if errors.is_empty() { Ok(rules) } else { Err(field::aggregate(&errors)) }
 }
 
 fn issuer(issuer: &Issuer, own: &[String], at: &Path, errors: &mut ErrorList) {
-    let place = at.child("url");
+    let path = at.child("url");
     if issuer.url.is_empty() {
-        errors.push(field::required(&place, ""));
+        errors.push(field::required(&path, ""));
     } else {
-        address(&issuer.url, own, &place, errors);
+        address(&issuer.url, own, &path, errors);
     }
     let discovery = &issuer.discovery_url;
     if !discovery.is_empty() {
-        let place = at.child("discoveryURL");
+        let path = at.child("discoveryURL");
         if !issuer.url.is_empty() && issuer.url.trim_end_matches('/') == discovery.trim_end_matches('/') {
-            errors.push(field::invalid(&place, discovery, "discoveryURL must be different from URL"));
+            errors.push(field::invalid(&path, discovery, "discoveryURL must be different from URL"));
         }
-        address(discovery, &[], &place, errors);
+        address(discovery, &[], &path, errors);
     }
     audiences(issuer, at, errors);
     let authorities = issuer.certificate_authority.as_bytes();
     if !authorities.is_empty() && trust::verifier(authorities).is_err() {
-        let why = "data does not contain any valid RSA or ECDSA certificates";
-        errors.push(field::invalid(&at.child("certificateAuthority"), "<omitted>", why));
+        let reason = "data does not contain any valid RSA or ECDSA certificates";
+        errors.push(field::invalid(&at.child("certificateAuthority"), "<omitted>", reason));
     }
     if !issuer.egress_selector_type.is_empty() {
-        let why = "egress selector is not supported";
-        errors.push(field::invalid(&at.child("egressSelectorType"), &issuer.egress_selector_type, why));
+        let reason = "egress selector is not supported";
+        errors.push(field::invalid(&at.child("egressSelectorType"), &issuer.egress_selector_type, reason));
     }
 }
 
 fn address(text: &str, disallowed: &[String], at: &Path, errors: &mut ErrorList) {
-    let mut wrong = |why: String| errors.push(field::invalid(at, text, why));
+    let mut wrong = |reason: String| errors.push(field::invalid(at, text, reason));
     if disallowed.iter().any(|issuer| issuer == text) {
         let mut disallowed = disallowed.to_vec();
         disallowed.sort();
@@ -84,39 +84,39 @@ fn address(text: &str, disallowed: &[String], at: &Path, errors: &mut ErrorList)
     let url = match Url::parse(text) {
         Ok(url) => url,
         Err(ParseError::RelativeUrlWithoutBase) => return wrong("URL scheme must be https".to_owned()),
-        Err(why) => return wrong(format!("parse {}: {why}", quote(text))),
+        Err(reason) => return wrong(format!("parse {}: {reason}", quote(text))),
     };
-    let mistakes = [
+    let problems = [
         (url.scheme() != "https", "URL scheme must be https"),
         (!url.username().is_empty() || url.password().is_some(), "URL must not contain a username or password"),
         (url.query().is_some_and(|query| !query.is_empty()), "URL must not contain a query"),
         (url.fragment().is_some_and(|fragment| !fragment.is_empty()), "URL must not contain a fragment"),
     ];
-    for (_, why) in mistakes.into_iter().filter(|(made, _)| *made) {
-        wrong(why.to_owned());
+    for (_, reason) in problems.into_iter().filter(|(created, _)| *created) {
+        wrong(reason.to_owned());
     }
 }
 
 fn audiences(issuer: &Issuer, at: &Path, errors: &mut ErrorList) {
-    let (place, audiences, policy) = (at.child("audiences"), &issuer.audiences, &issuer.audience_match_policy);
+    let (path, audiences, policy) = (at.child("audiences"), &issuer.audiences, &issuer.audience_match_policy);
     if audiences.is_empty() {
-        errors.push(field::required(&place, format!("at least one {place} is required")));
+        errors.push(field::required(&path, format!("at least one {path} is required")));
         return;
     }
     for (index, audience) in audiences.iter().enumerate() {
         if audience.is_empty() {
-            errors.push(field::required(&place.index(index), ""));
+            errors.push(field::required(&path.index(index), ""));
         }
         if audiences.iter().take(index).any(|other| other == audience) {
-            errors.push(field::duplicate(&place.index(index), audience));
+            errors.push(field::duplicate(&path.index(index), audience));
         }
     }
-    let why = match (audiences.len(), policy.as_str()) {
+    let reason = match (audiences.len(), policy.as_str()) {
         (_, MATCH_ANY) | (1, "") => return,
         (1, _) => "audienceMatchPolicy must be empty or MatchAny for single audience",
         _ => "audienceMatchPolicy must be MatchAny for multiple audiences",
     };
-    errors.push(field::invalid(&at.child("audienceMatchPolicy"), policy, why));
+    errors.push(field::invalid(&at.child("audienceMatchPolicy"), policy, reason));
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
 
     use super::*;
 
-    fn told(jwt: &Value) -> String {
+    fn errors_of(jwt: &Value) -> String {
         let document =
             json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt});
         let settings = Settings::parse(document.to_string().as_bytes()).unwrap();
@@ -138,12 +138,12 @@ mod tests {
 
     /// The messages that upstream's `validation_test.go` expects.
     #[test]
-    fn mistakes_are_told_in_upstreams_words() {
+    fn errors_match_upstream() {
         let (issuer, username) =
             (json!({"url": "https://a", "audiences": ["x"]}), json!({"claim": "sub", "prefix": ""}));
         let right = json!({"username": username});
-        assert_eq!(told(&with(&issuer, &right)), "");
-        for (issuer, why) in [
+        assert_eq!(errors_of(&with(&issuer, &right)), "");
+        for (issuer, reason) in [
             (
                 json!({"url": "http://a", "audiences": ["x"]}),
                 "jwt[0].issuer.url: Invalid value: \"http://a\": URL scheme must be https",
@@ -165,9 +165,9 @@ mod tests {
                 "jwt[0].issuer.discoveryURL: Invalid value: \"https://a/\": discoveryURL must be different from URL",
             ),
         ] {
-            assert_eq!(told(&with(&issuer, &right)), why);
+            assert_eq!(errors_of(&with(&issuer, &right)), reason);
         }
-        for (mappings, why) in [
+        for (mappings, reason) in [
             (json!({}), "jwt[0].claimMappings.username: Required value: claim or expression is required"),
             (
                 json!({"username": {"claim": "sub"}}),
@@ -182,20 +182,20 @@ mod tests {
                 "jwt[0].claimMappings.extra[0].key: Invalid value: \"a.k8s.io/b\": k8s.io, kubernetes.io and their subdomains are reserved for Kubernetes use",
             ),
         ] {
-            assert_eq!(told(&with(&issuer, &mappings)), why);
+            assert_eq!(errors_of(&with(&issuer, &mappings)), reason);
         }
         let one = with(&issuer, &right);
-        assert_eq!(told(&json!([one[0], one[0]])), "jwt[1].issuer.url: Duplicate value: \"https://a\"");
+        assert_eq!(errors_of(&json!([one[0], one[0]])), "jwt[1].issuer.url: Duplicate value: \"https://a\"");
         let verified = json!({"username": {"expression": "claims.email_verified ? claims.email : claims.sub"}});
-        assert_eq!(told(&with(&issuer, &verified)), "");
+        assert_eq!(errors_of(&with(&issuer, &verified)), "");
     }
 
     #[test]
-    fn rules_are_about_truth() {
+    fn rules_must_be_boolean() {
         let issuer = json!({"url": "https://a", "audiences": ["x"]});
         let rules = |claims: Value, users: Value| {
             let mappings = json!({"username": {"claim": "sub", "prefix": ""}});
-            told(&json!([{
+            errors_of(&json!([{
                 "issuer": issuer, "claimMappings": mappings, "claimValidationRules": claims, "userValidationRules": users,
             }]))
         };
@@ -203,14 +203,14 @@ mod tests {
             rules(json!([{"expression": "claims.hd == 'a'"}]), json!([{"expression": "user.username != ''"}])),
             ""
         );
-        let why = rules(json!([{"expression": "claims.hd"}]), json!([]));
+        let reason = rules(json!([{"expression": "claims.hd"}]), json!([]));
         assert_eq!(
-            why,
+            reason,
             "jwt[0].claimValidationRules[0].expression: Invalid value: \"claims.hd\": must evaluate to bool"
         );
-        let why = rules(json!([]), json!([{"expression": "user.nope == ''"}]));
-        assert!(why.contains("compilation failed: ERROR: <input>:1:5: undefined field 'nope'"), "{why}");
-        let why = rules(json!([{"claim": "a", "message": "m"}]), json!([]));
-        assert!(why.ends_with("may not be specified when claim is set"), "{why}");
+        let reason = rules(json!([]), json!([{"expression": "user.nope == ''"}]));
+        assert!(reason.contains("compilation failed: ERROR: <input>:1:5: undefined field 'nope'"), "{reason}");
+        let reason = rules(json!([{"claim": "a", "message": "m"}]), json!([]));
+        assert!(reason.ends_with("may not be specified when claim is set"), "{reason}");
     }
 }

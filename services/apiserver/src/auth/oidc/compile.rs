@@ -36,7 +36,7 @@ pub(super) fn compile(jwt: &Jwt, at: &Path, errors: &mut ErrorList) -> Rules {
 
     let (mappings, at_mappings) = (&jwt.claim_mappings, at.child("claimMappings"));
     let (username, written) = source(&mappings.username, &at_mappings.child("username"), true, errors);
-    let mail = written.as_ref().is_some_and(|made| made.selects("claims", "email"));
+    let mail = written.as_ref().is_some_and(|created| created.selects("claims", "email"));
     verified |= written.as_ref().is_some_and(is_about_verification);
     rules.username = username;
     rules.groups = source(&mappings.groups, &at_mappings.child("groups"), false, errors).0;
@@ -45,11 +45,11 @@ pub(super) fn compile(jwt: &Jwt, at: &Path, errors: &mut ErrorList) -> Rules {
     rules.uid = source(&Mapping { claim, prefix, expression }, &at_mappings.child("uid"), false, errors).0;
     extra(&mappings.extra, &at_mappings.child("extra"), &mut rules, &mut verified, errors);
     if mail && !verified {
-        let why = "claims.email_verified must be used in claimMappings.username.expression or \
+        let reason = "claims.email_verified must be used in claimMappings.username.expression or \
                    claimMappings.extra[*].valueExpression or claimValidationRules[*].expression when claims.email is used in \
                    claimMappings.username.expression";
         let at = at_mappings.child("username").child("expression");
-        errors.push(field::invalid(&at, &mappings.username.expression, why));
+        errors.push(field::invalid(&at, &mappings.username.expression, reason));
     }
 
     users(&jwt.user_validation_rules, &at.child("userValidationRules"), &mut rules, errors);
@@ -79,8 +79,8 @@ fn claims(written: &[ClaimRule], at: &Path, rules: &mut Rules, verified: &mut bo
             ("", "") => errors.push(field::required(&at, "claim or expression is required")),
             (claim, "") => {
                 if !rule.message.is_empty() {
-                    let why = "may not be specified when claim is set";
-                    errors.push(field::invalid(&at.child("message"), &rule.message, why));
+                    let reason = "may not be specified when claim is set";
+                    errors.push(field::invalid(&at.child("message"), &rule.message, reason));
                 }
                 if rules.required.iter().any(|(known, _)| known == claim) {
                     errors.push(field::duplicate(&at.child("claim"), claim));
@@ -89,14 +89,14 @@ fn claims(written: &[ClaimRule], at: &Path, rules: &mut Rules, verified: &mut bo
             }
             ("", expression) => {
                 if !rule.required_value.is_empty() {
-                    let why = "may not be specified when expression is set";
-                    errors.push(field::invalid(&at.child("requiredValue"), &rule.required_value, why));
+                    let reason = "may not be specified when expression is set";
+                    errors.push(field::invalid(&at.child("requiredValue"), &rule.required_value, reason));
                 }
                 if written.iter().take(index).any(|other| other.expression == rule.expression) {
                     errors.push(field::duplicate(&at.child("expression"), expression));
-                } else if let Some(made) = read(&CLAIMS, expression, true, &at.child("expression"), errors) {
-                    *verified |= is_about_verification(&made);
-                    rules.claims.push(Condition { program: made.program(), message: rule.message.clone() });
+                } else if let Some(created) = read(&CLAIMS, expression, true, &at.child("expression"), errors) {
+                    *verified |= is_about_verification(&created);
+                    rules.claims.push(Condition { program: created.program(), message: rule.message.clone() });
                 }
             }
             (claim, _) => errors.push(field::invalid(&at, claim, "claim and expression can't both be set")),
@@ -111,8 +111,8 @@ fn users(written: &[UserRule], at: &Path, rules: &mut Rules, errors: &mut ErrorL
             errors.push(field::required(&at, ""));
         } else if written.iter().take(index).any(|other| other.expression == rule.expression) {
             errors.push(field::duplicate(&at, &rule.expression));
-        } else if let Some(made) = read(&USER, &rule.expression, true, &at, errors) {
-            rules.users.push(Condition { program: made.program(), message: rule.message.clone() });
+        } else if let Some(created) = read(&USER, &rule.expression, true, &at, errors) {
+            rules.users.push(Condition { program: created.program(), message: rule.message.clone() });
         }
     }
 }
@@ -126,16 +126,16 @@ fn extra(written: &[ExtraMapping], at: &Path, rules: &mut Rules, verified: &mut 
         }
         let domain = key.split_once('/').map_or("", |(domain, _)| domain);
         if ["kubernetes.io", "k8s.io"].iter().any(|own| domain == *own || domain.ends_with(&format!(".{own}"))) {
-            let why = "k8s.io, kubernetes.io and their subdomains are reserved for Kubernetes use";
-            errors.push(field::invalid(&at_key, key, why));
+            let reason = "k8s.io, kubernetes.io and their subdomains are reserved for Kubernetes use";
+            errors.push(field::invalid(&at_key, key, reason));
         }
         if written.iter().take(index).any(|other| other.key == *key) {
             errors.push(field::duplicate(&at_key, key));
         } else if value_expression.is_empty() {
             errors.push(field::required(&at, ""));
-        } else if let Some(made) = read(&CLAIMS, value_expression, false, &at, errors) {
-            *verified |= is_about_verification(&made);
-            rules.extra.push((key.clone(), made.program()));
+        } else if let Some(created) = read(&CLAIMS, value_expression, false, &at, errors) {
+            *verified |= is_about_verification(&created);
+            rules.extra.push((key.clone(), created.program()));
         }
     }
 }
@@ -151,19 +151,20 @@ fn source(mapping: &Mapping, at: &Path, is_needed: bool, errors: &mut ErrorList)
         }
         (claim, "") => {
             if mapping.prefix.is_none() {
-                let why = "prefix is required when claim is set. It can be set to an empty string to disable prefixing";
-                errors.push(field::required(&at.child("prefix"), why));
+                let reason =
+                    "prefix is required when claim is set. It can be set to an empty string to disable prefixing";
+                errors.push(field::required(&at.child("prefix"), reason));
             }
             let prefix = mapping.prefix.clone().unwrap_or_default();
             (Source::Claim { name: claim.to_owned(), prefix }, None)
         }
         ("", expression) => {
             if let Some(prefix) = &mapping.prefix {
-                let why = "may not be specified when expression is set";
-                errors.push(field::invalid(&at.child("prefix"), prefix, why));
+                let reason = "may not be specified when expression is set";
+                errors.push(field::invalid(&at.child("prefix"), prefix, reason));
             }
-            let made = read(&CLAIMS, expression, false, &at.child("expression"), errors);
-            (made.as_ref().map_or(Source::Nothing, |made| Source::Expression(made.program())), made)
+            let created = read(&CLAIMS, expression, false, &at.child("expression"), errors);
+            (created.as_ref().map_or(Source::Nothing, |created| Source::Expression(created.program())), created)
         }
         _ => {
             errors.push(field::invalid(at, "", "claim and expression can't both be set"));
@@ -174,11 +175,11 @@ fn source(mapping: &Mapping, at: &Path, is_needed: bool, errors: &mut ErrorList)
 
 /// Compiles an expression. A condition must have the type bool for any input.
 fn read(env: &Env, source: &str, is_condition: bool, at: &Path, errors: &mut ErrorList) -> Option<Expression> {
-    let why = match env.compile(source) {
+    let reason = match env.compile(source) {
         Ok(expression) if is_condition && *expression.output() != Type::Bool => "must evaluate to bool".to_owned(),
         Ok(expression) => return Some(expression),
         Err(error) => error.refusal(),
     };
-    errors.push(field::invalid(at, source, why));
+    errors.push(field::invalid(at, source, reason));
     None
 }

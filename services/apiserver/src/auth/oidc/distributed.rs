@@ -6,9 +6,9 @@ use std::sync::Arc;
 use serde::Deserialize;
 use trireme_machinery::go::quote;
 
-use super::provider::{Provider, Terms, issuer_of};
+use super::provider::{Provider, TokenRequirements, issuer_of};
 use super::rules::Claims;
-use super::web::Web;
+use super::web::HttpsClient;
 use crate::lookup_cache::{LookupCache, digest};
 
 /// The maximum number of claim sources whose keys are cached.
@@ -17,7 +17,7 @@ const MAX_ISSUERS: usize = 1024;
 /// Resolves a distributed claim.
 pub(super) struct Distributed {
     claim: String,
-    web: Web,
+    web: HttpsClient,
     /// The issuers of the claim sources.
     issuers: LookupCache<Arc<Provider>>,
 }
@@ -30,14 +30,14 @@ struct Endpoint {
 }
 
 impl Distributed {
-    pub(super) fn new(claim: &str, web: Web) -> Self {
+    pub(super) fn new(claim: &str, web: HttpsClient) -> Self {
         Self { claim: claim.to_owned(), web, issuers: LookupCache::new(MAX_ISSUERS) }
     }
 
     /// Adds the claim if the token delegates it to another source.
-    pub(super) async fn expand(&self, claims: &mut Claims, terms: &Terms) -> Result<(), String> {
+    pub(super) async fn expand(&self, claims: &mut Claims, requirements: &TokenRequirements) -> Result<(), String> {
         let Some(endpoint) = self.endpoint(claims)? else { return Ok(()) };
-        let found = self.resolve(&endpoint, terms).await?;
+        let found = self.resolve(&endpoint, requirements).await?;
         claims.extend(found.into_iter().filter(|(name, _)| *name == self.claim));
         Ok(())
     }
@@ -59,20 +59,21 @@ impl Distributed {
     }
 
     /// Fetches and verifies the endpoint's token, which contains the claim.
-    async fn resolve(&self, endpoint: &Endpoint, terms: &Terms) -> Result<Claims, String> {
+    async fn resolve(&self, endpoint: &Endpoint, requirements: &TokenRequirements) -> Result<Claims, String> {
         let (url, claim) = (&endpoint.endpoint, &self.claim);
         let document = self.web.get(url, &endpoint.access_token).await;
-        let document = document.map_err(|why| format!("while getting distributed claim {}: {why}", quote(claim)))?;
+        let document =
+            document.map_err(|reason| format!("while getting distributed claim {}: {reason}", quote(claim)))?;
         let token = String::from_utf8_lossy(&document.body);
         let issuer = issuer_of(&token)
             .ok_or_else(|| format!("getting untrusted issuer from endpoint {url} failed for claim {}", quote(claim)))?;
         let provider = self.provider(&issuer);
         provider.ready().await.map_err(|_| {
-            let why = format!("verifier not initialized for issuer: {}", quote(&issuer));
-            format!("verifying untrusted issuer {issuer} failed: {why}")
+            let reason = format!("verifier not initialized for issuer: {}", quote(&issuer));
+            format!("verifying untrusted issuer {issuer} failed: {reason}")
         })?;
-        let found = provider.verify(&token, terms).await;
-        let found = found.map_err(|why| format!("verify distributed claim token: {why}"))?;
+        let found = provider.verify(&token, requirements).await;
+        let found = found.map_err(|reason| format!("verify distributed claim token: {reason}"))?;
         if !found.contains_key(claim) {
             let url = quote(url);
             return Err(format!("jwt returned by distributed claim endpoint {url} did not contain claim: {claim}"));

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 type Labels = Vec<(&'static str, String)>;
 
 /// Records the authentication of a token from this issuer.
-pub(super) fn judged(issuer: &str, is_good: bool, took: Duration) {
+pub(super) fn record_authentication(issuer: &str, is_good: bool, took: Duration) {
     let labels = [("result", result(is_good).to_owned()), ("jwt_issuer_hash", hash(issuer))];
     metrics::histogram!("apiserver_authentication_jwt_authenticator_latency_seconds", &labels)
         .record(took.as_secs_f64());

@@ -2,20 +2,20 @@
 
 use tokio::time::Instant;
 
-use super::Own;
+use super::ServerSettings;
 use super::distributed::Distributed;
 use super::instrumentation::{self, Fetches};
-use super::provider::{Provider, Terms, issuer_of};
+use super::provider::{Provider, TokenRequirements, issuer_of};
 use super::rules::Rules;
 use super::settings::Jwt;
-use super::web::Web;
+use super::web::HttpsClient;
 use crate::contract::UserInfo;
 
 /// A trusted issuer.
 pub(super) struct Issuer {
     url: String,
     provider: Provider,
-    terms: Terms,
+    requirements: TokenRequirements,
     /// Resolves distributed groups, if groups are mapped from a claim.
     groups: Option<Distributed>,
     rules: Rules,
@@ -23,14 +23,14 @@ pub(super) struct Issuer {
 
 impl Issuer {
     /// Creates an issuer from its configuration and compiled rules.
-    pub(super) fn new(jwt: &Jwt, rules: Rules, own: &Own) -> Result<Self, String> {
+    pub(super) fn new(jwt: &Jwt, rules: Rules, own: &ServerSettings) -> Result<Self, String> {
         let (issuer, groups) = (&jwt.issuer, &jwt.claim_mappings.groups.claim);
-        let web = Web::new(&issuer.certificate_authority)?;
+        let web = HttpsClient::new(&issuer.certificate_authority)?;
         let fetches = Fetches::new(&issuer.url, &own.server);
         Ok(Self {
             url: issuer.url.clone(),
             provider: Provider::new(&issuer.url, &issuer.discovery_url, web.clone(), Some(fetches)),
-            terms: Terms { audiences: issuer.audiences.clone(), algorithms: own.algorithms.clone() },
+            requirements: TokenRequirements { audiences: issuer.audiences.clone(), algorithms: own.algorithms.clone() },
             groups: (!groups.is_empty()).then(|| Distributed::new(groups, web)),
             rules,
         })
@@ -46,19 +46,19 @@ impl Issuer {
         if issuer_of(token).as_ref() != Some(&self.url) {
             return Ok(None);
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let user = self.user(token).await;
-        instrumentation::judged(&self.url, user.is_ok(), began.elapsed());
+        instrumentation::record_authentication(&self.url, user.is_ok(), started.elapsed());
         user.map(Some)
     }
 
     async fn user(&self, token: &str) -> Result<UserInfo, String> {
         self.provider.ready().await?;
-        let verified = self.provider.verify(token, &self.terms).await;
-        let mut claims = verified.map_err(|why| format!("oidc: verify token: {why}"))?;
+        let verified = self.provider.verify(token, &self.requirements).await;
+        let mut claims = verified.map_err(|reason| format!("oidc: verify token: {reason}"))?;
         if let Some(groups) = &self.groups {
-            let expanded = groups.expand(&mut claims, &self.terms).await;
-            expanded.map_err(|why| format!("oidc: could not expand distributed claims: {why}"))?;
+            let expanded = groups.expand(&mut claims, &self.requirements).await;
+            expanded.map_err(|reason| format!("oidc: could not expand distributed claims: {reason}"))?;
         }
         self.rules.user(&claims)
     }

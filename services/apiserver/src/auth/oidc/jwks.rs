@@ -84,10 +84,10 @@ mod tests {
 
     #[test]
     fn rsa_signatures_of_every_kind_are_verified() {
-        let made: Value = serde_json::from_str(RSA).unwrap();
-        let keys = read(json!({"keys": [made["key"], {"kty": "oct", "k": "AA"}]}).to_string().as_bytes()).unwrap();
+        let created: Value = serde_json::from_str(RSA).unwrap();
+        let keys = read(json!({"keys": [created["key"], {"kty": "oct", "k": "AA"}]}).to_string().as_bytes()).unwrap();
         assert_eq!(keys.len(), 1);
-        for (algorithm, signature) in made["signatures"].as_object().unwrap() {
+        for (algorithm, signature) in created["signatures"].as_object().unwrap() {
             let signature = signature.as_str().unwrap();
             for other in ALGORITHMS.into_iter().chain(["HS256", "none"]) {
                 let verified = verify(other, "header.claims", signature, &keys[0].public);

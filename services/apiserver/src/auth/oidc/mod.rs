@@ -22,7 +22,7 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use futures::future::join_all;
 
-use super::remote::{Answer, RemoteAuthenticator};
+use super::remote::{AuthResult, RemoteAuthenticator};
 use crate::contract::Authenticated;
 use issuer::Issuer;
 pub(crate) use jwks::ALGORITHMS;
@@ -30,7 +30,7 @@ pub(crate) use reloader::Reloader;
 pub(crate) use settings::Settings;
 
 /// The server settings that issuers need.
-pub(crate) struct Own {
+pub(crate) struct ServerSettings {
     /// The server's own issuers, which no external issuer may use.
     pub(crate) issuers: Vec<String>,
     /// The server's audiences, for which an authenticated token is valid.
@@ -44,30 +44,34 @@ pub(crate) struct Own {
 /// The currently trusted issuers.
 pub(crate) struct Issuers {
     issuers: ArcSwap<Vec<Issuer>>,
-    own: Own,
+    own: ServerSettings,
 }
 
 /// Trusts the issuers in `settings`, which were read from `file` if given. The caller must run the returned reloader.
-pub(crate) fn believe(settings: Settings, file: Option<&Path>, own: Own) -> Result<(Arc<Issuers>, Reloader), String> {
-    let issuers = Arc::new(Issuers { issuers: ArcSwap::from_pointee(made(&settings, &own)?), own });
-    let keeper = Reloader::new(issuers.clone(), file, settings);
-    Ok((issuers, keeper))
+pub(crate) fn trust(
+    settings: Settings,
+    file: Option<&Path>,
+    own: ServerSettings,
+) -> Result<(Arc<Issuers>, Reloader), String> {
+    let issuers = Arc::new(Issuers { issuers: ArcSwap::from_pointee(build_issuers(&settings, &own)?), own });
+    let reloader = Reloader::new(issuers.clone(), file, settings);
+    Ok((issuers, reloader))
 }
 
-fn made(settings: &Settings, own: &Own) -> Result<Vec<Issuer>, String> {
+fn build_issuers(settings: &Settings, own: &ServerSettings) -> Result<Vec<Issuer>, String> {
     let rules = check::check(settings, &own.issuers)?;
     settings.jwt.iter().zip(rules).map(|(jwt, rules)| Issuer::new(jwt, rules, own)).collect()
 }
 
 /// Whether discovery has succeeded for all issuers.
 async fn are_ready(issuers: &[Issuer]) -> bool {
-    let asked: Vec<_> = issuers.iter().map(Issuer::is_ready).collect();
-    join_all(asked).await.into_iter().all(|ready| ready)
+    let checks: Vec<_> = issuers.iter().map(Issuer::is_ready).collect();
+    join_all(checks).await.into_iter().all(|ready| ready)
 }
 
 #[async_trait]
 impl RemoteAuthenticator for Issuers {
-    async fn vouch(&self, token: &str, audiences: &[String]) -> Answer {
+    async fn authenticate_token(&self, token: &str, audiences: &[String]) -> AuthResult {
         let own = &self.own.audiences;
         let audiences: Vec<String> = audiences.iter().filter(|audience| own.contains(audience)).cloned().collect();
         if audiences.is_empty() {

@@ -15,14 +15,14 @@ use trireme_machinery::go::quote;
 use super::instrumentation::Fetches;
 use super::jwks::{self, Key};
 use super::rules::{Claims, texts};
-use super::web::Web;
+use super::web::HttpsClient;
 use crate::contract::user::quoted_list;
 use crate::tokens::jwt::{self, Signed};
 
 /// The delay before retrying a failed discovery.
-const PAUSE: Duration = Duration::from_secs(10);
+const DISCOVERY_BACKOFF: Duration = Duration::from_secs(10);
 /// Keys count as stale this long before they expire.
-const EARLY: Duration = Duration::from_secs(30);
+const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 /// The allowed clock skew for tokens that are not valid yet, in seconds.
 const LEEWAY: i64 = 60;
 /// The one issuer that sometimes omits its URL scheme, with and without it.
@@ -32,14 +32,14 @@ const GOOGLE: (&str, &str) = ("https://accounts.google.com", "accounts.google.co
 pub(super) struct Provider {
     issuer: String,
     /// The discovery URL.
-    description: String,
-    web: Web,
+    discovery_url: String,
+    web: HttpsClient,
     /// The JWKS URL.
-    place: OnceCell<String>,
+    jwks_url: OnceCell<String>,
     /// When discovery last failed.
-    silent: Mutex<Option<Instant>>,
+    last_failure: Mutex<Option<Instant>>,
     keys: ArcSwap<Keys>,
-    asking: Turn<()>,
+    refresh_lock: Turn<()>,
     fetches: Option<Fetches>,
 }
 
@@ -54,59 +54,59 @@ struct Keys {
 
 /// The requirements for every token of an issuer.
 #[derive(Clone)]
-pub(super) struct Terms {
+pub(super) struct TokenRequirements {
     /// The token must have one of these audiences.
     pub(super) audiences: Vec<String>,
     pub(super) algorithms: Vec<String>,
 }
 
 impl Provider {
-    /// An issuer whose discovery URL is `description`, or the well-known one if that is empty.
-    pub(super) fn new(issuer: &str, description: &str, web: Web, fetches: Option<Fetches>) -> Self {
+    /// An issuer whose discovery URL is `discovery_url`, or the well-known one if that is empty.
+    pub(super) fn new(issuer: &str, discovery_url: &str, web: HttpsClient, fetches: Option<Fetches>) -> Self {
         let usual = || format!("{}/.well-known/openid-configuration", issuer.strip_suffix('/').unwrap_or(issuer));
         Self {
             issuer: issuer.to_owned(),
-            description: if description.is_empty() { usual() } else { description.to_owned() },
+            discovery_url: if discovery_url.is_empty() { usual() } else { discovery_url.to_owned() },
             web,
-            place: OnceCell::new(),
-            silent: Mutex::new(None),
+            jwks_url: OnceCell::new(),
+            last_failure: Mutex::new(None),
             keys: ArcSwap::default(),
-            asking: Turn::default(),
+            refresh_lock: Turn::default(),
             fetches,
         }
     }
 
     /// The JWKS URL. Discovery is not retried right after a failure.
     pub(super) async fn ready(&self) -> Result<&str, String> {
-        let rests = || self.silent.lock().is_some_and(|since| since.elapsed() < PAUSE);
-        let place = self.place.get_or_try_init(|| async {
+        let backing_off = || self.last_failure.lock().is_some_and(|since| since.elapsed() < DISCOVERY_BACKOFF);
+        let jwks_url = self.jwks_url.get_or_try_init(|| async {
             // Callers that waited for the failed attempt do not retry either.
-            if rests() {
+            if backing_off() {
                 return Err(());
             }
-            self.discover().await.map_err(|why| {
-                *self.silent.lock() = Some(Instant::now());
-                tracing::error!(issuer = self.issuer, %why, "OIDC discovery failed");
+            self.discover().await.map_err(|reason| {
+                *self.last_failure.lock() = Some(Instant::now());
+                tracing::error!(issuer = self.issuer, %reason, "OIDC discovery failed");
             })
         });
-        place.await.map(String::as_str).map_err(|()| "oidc: authenticator not initialized".to_owned())
+        jwks_url.await.map(String::as_str).map_err(|()| "oidc: authenticator not initialized".to_owned())
     }
 
     async fn discover(&self) -> Result<String, String> {
         #[derive(Deserialize)]
-        struct Description {
+        struct DiscoveryDocument {
             #[serde(default)]
             issuer: String,
             #[serde(default)]
             jwks_uri: String,
         }
-        let document = self.web.get(&self.description, "").await?;
-        let found: Description = serde_json::from_slice(&document.body)
+        let document = self.web.get(&self.discovery_url, "").await?;
+        let found: DiscoveryDocument = serde_json::from_slice(&document.body)
             .map_err(|error| format!("oidc: failed to decode provider discovery object: {error}"))?;
         if found.issuer != self.issuer {
             let (wanted, found) = (quote(&self.issuer), quote(&found.issuer));
-            let why = "issuer did not match the issuer returned by provider";
-            return Err(format!("oidc: {why}, expected {wanted} got {found}"));
+            let reason = "issuer did not match the issuer returned by provider";
+            return Err(format!("oidc: {reason}, expected {wanted} got {found}"));
         }
         if found.jwks_uri.is_empty() {
             return Err("provider did not return JWKS URL".to_owned());
@@ -115,15 +115,15 @@ impl Provider {
     }
 
     /// Verifies a token's signature and claims, and returns the claims.
-    pub(super) async fn verify(&self, token: &str, terms: &Terms) -> Result<Claims, String> {
-        let signed = Signed::read(token).map_err(|why| format!("oidc: malformed jwt: {why}"))?;
-        if !terms.algorithms.contains(&signed.algorithm) {
-            let (known, found) = (quoted_list(&terms.algorithms), quote(&signed.algorithm));
+    pub(super) async fn verify(&self, token: &str, requirements: &TokenRequirements) -> Result<Claims, String> {
+        let signed = Signed::read(token).map_err(|reason| format!("oidc: malformed jwt: {reason}"))?;
+        if !requirements.algorithms.contains(&signed.algorithm) {
+            let (known, found) = (quoted_list(&requirements.algorithms), quote(&signed.algorithm));
             return Err(format!("oidc: id token signed with unsupported algorithm, expected {known} got {found}"));
         }
-        self.has_signed(&signed).await.map_err(|why| format!("failed to verify signature: {why}"))?;
-        let claims: Claims = signed.claims().map_err(|why| format!("oidc: failed to unmarshal claims: {why}"))?;
-        terms.check(&self.issuer, &claims, Timestamp::now().as_second())?;
+        self.has_signed(&signed).await.map_err(|reason| format!("failed to verify signature: {reason}"))?;
+        let claims: Claims = signed.claims().map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
+        requirements.check(&self.issuer, &claims, Timestamp::now().as_second())?;
         Ok(claims)
     }
 
@@ -135,33 +135,33 @@ impl Provider {
         if known.signed(token) {
             return Ok(());
         }
-        if known.until.is_some_and(|until| Instant::now() + EARLY <= until) {
+        if known.until.is_some_and(|until| Instant::now() + EXPIRY_MARGIN <= until) {
             return unknown();
         }
-        let turn = self.asking.lock().await;
+        let guard = self.refresh_lock.lock().await;
         let mut keys = self.keys.load_full();
         // Otherwise another task has fetched in the meantime, and its result is used even if it failed.
         if Arc::ptr_eq(&keys, &known) {
             let fetched = self.fetch().await;
-            keys = Arc::new(fetched.unwrap_or_else(|why| Keys { failure: Some(why), ..Keys::clone(&known) }));
+            keys = Arc::new(fetched.unwrap_or_else(|reason| Keys { failure: Some(reason), ..Keys::clone(&known) }));
             self.keys.store(keys.clone());
         }
-        drop(turn);
+        drop(guard);
         match &keys.failure {
             _ if keys.signed(token) => Ok(()),
-            Some(why) => Err(format!("fetching keys {why}")),
+            Some(reason) => Err(format!("fetching keys {reason}")),
             None => unknown(),
         }
     }
 
     async fn fetch(&self) -> Result<Keys, String> {
-        let place = self.ready().await?;
-        let found = self.web.get(place, "").await.and_then(|document| Ok((jwks::read(&document.body)?, document)));
+        let jwks_url = self.ready().await?;
+        let found = self.web.get(jwks_url, "").await.and_then(|document| Ok((jwks::read(&document.body)?, document)));
         if let Some(fetches) = &self.fetches {
             fetches.count(found.as_ref().ok().map(|(_, document)| &*document.body));
         }
         let (keys, document) = found?;
-        Ok(Keys { keys: keys.into(), until: Instant::now().checked_add(document.life), failure: None })
+        Ok(Keys { keys: keys.into(), until: Instant::now().checked_add(document.ttl), failure: None })
     }
 }
 
@@ -171,7 +171,7 @@ impl Keys {
     }
 }
 
-impl Terms {
+impl TokenRequirements {
     fn check(&self, issuer: &str, claims: &Claims, now: i64) -> Result<(), String> {
         let found = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
         if found != issuer && (issuer, found) != GOOGLE {
@@ -179,7 +179,7 @@ impl Terms {
             return Err(format!("oidc: id token issued by a different provider, expected {wanted} got {found}"));
         }
         let audiences = claims.get("aud").map(texts).transpose();
-        let audiences = audiences.map_err(|why| format!("oidc: failed to unmarshal claims: {why}"))?;
+        let audiences = audiences.map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
         let audiences = audiences.unwrap_or_default();
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
             let wanted = match self.audiences.as_slice() {
@@ -196,11 +196,11 @@ impl Terms {
         let seconds = |name: &str| Some(claims.get(name)?.as_f64()? as i64);
         let end = seconds("exp").unwrap_or_default();
         if end <= now {
-            return Err(format!("oidc: token is expired (Token Expiry: {})", shown(end)));
+            return Err(format!("oidc: token is expired (Token Expiry: {})", format_time(end)));
         }
         match seconds("nbf") {
             Some(begin) if now + LEEWAY < begin => {
-                let (now, begin) = (shown(now), shown(begin));
+                let (now, begin) = (format_time(now), format_time(begin));
                 Err(format!("oidc: current time {now} before the nbf (not before) time: {begin}"))
             }
             _ => Ok(()),
@@ -209,7 +209,7 @@ impl Terms {
 }
 
 /// A time as Go prints it.
-fn shown(seconds: i64) -> String {
+fn format_time(seconds: i64) -> String {
     let at = Timestamp::from_second(seconds).unwrap_or_default();
     at.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string()
 }

@@ -8,13 +8,13 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::instrumentation::Reloads;
 use super::settings::{AnonymousUsers, Settings};
-use super::{Issuers, are_ready, made};
+use super::{Issuers, are_ready, build_issuers};
 
 /// How often the file is polled.
-const RHYTHM: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for discovery of new issuers, and the retry interval.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs issuer discovery before the first token arrives, and reloads the file when it changes.
 pub(crate) struct Reloader {
@@ -26,7 +26,7 @@ struct File {
     path: PathBuf,
     /// The contents last read, whether valid or not.
     seen: Vec<u8>,
-    is_there: bool,
+    exists: bool,
     /// The anonymous access setting, which cannot change at runtime.
     anonymous: Option<AnonymousUsers>,
     reloads: Reloads,
@@ -38,20 +38,20 @@ impl Reloader {
         let Settings { text: seen, anonymous, .. } = settings;
         let file = file.map(|path| {
             let reloads = Reloads::new(&issuers.own.server, &seen);
-            File { path: path.to_owned(), seen, is_there: true, anonymous, reloads }
+            File { path: path.to_owned(), seen, exists: true, anonymous, reloads }
         });
         Self { issuers, file }
     }
 
     /// Runs until there is nothing left to do.
     pub(crate) async fn run(mut self) {
-        let mut clock = interval(RHYTHM);
+        let mut clock = interval(POLL_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             clock.tick().await;
             let ready = are_ready(&self.issuers.issuers.load_full()).await;
             match &mut self.file {
-                Some(file) => file.look(&self.issuers).await,
+                Some(file) => file.reload(&self.issuers).await,
                 None if ready => return,
                 None => {}
             }
@@ -60,37 +60,37 @@ impl Reloader {
 }
 
 impl File {
-    async fn look(&mut self, issuers: &Issuers) {
+    async fn reload(&mut self, issuers: &Issuers) {
         let text = match tokio::fs::read(&self.path).await {
             Ok(text) => text,
             Err(error) => {
                 // Log once, but keep polling.
-                if std::mem::replace(&mut self.is_there, false) {
+                if std::mem::replace(&mut self.exists, false) {
                     tracing::error!(%error, "failed to read the authentication configuration; keeping the previous one");
                     self.reloads.count(None);
                 }
                 return;
             }
         };
-        self.is_there = true;
+        self.exists = true;
         if text == self.seen {
             return;
         }
         let new = match self.read(&text, issuers) {
             Ok(new) => new,
-            Err(why) => {
-                tracing::error!(%why, "invalid authentication configuration; keeping the previous one");
+            Err(reason) => {
+                tracing::error!(%reason, "invalid authentication configuration; keeping the previous one");
                 self.reloads.count(None);
                 self.seen = text;
                 return;
             }
         };
-        let answering = async {
+        let discovery = async {
             while !are_ready(&new).await {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        if timeout(TIMEOUT, answering).await.is_err() {
+        if timeout(TIMEOUT, discovery).await.is_err() {
             tracing::error!(
                 "the new authentication configuration's issuers are unreachable; keeping the previous one for now"
             );
@@ -105,10 +105,10 @@ impl File {
 
     fn read(&self, text: &[u8], issuers: &Issuers) -> Result<Vec<super::Issuer>, String> {
         let settings = Settings::parse(text)?;
-        let made = made(&settings, &issuers.own)?;
+        let created = build_issuers(&settings, &issuers.own)?;
         if settings.anonymous != self.anonymous {
             return Err("anonymous: Forbidden: changed from initial configuration file".to_owned());
         }
-        Ok(made)
+        Ok(created)
     }
 }

@@ -7,7 +7,7 @@ use trireme_cel::{Interrupt, Key, Map, Meter, Program, Value as Cel, escape, fro
 use trireme_machinery::codec::json::kind_of;
 use trireme_machinery::go::quote;
 
-use crate::auth::EVALUATION;
+use crate::auth::EVALUATION_TIMEOUT;
 use crate::contract::UserInfo;
 use crate::contract::user::extra;
 
@@ -15,7 +15,7 @@ use crate::contract::user::extra;
 pub(super) type Claims = Object<String, Value>;
 
 /// The error for an expression that returns the wrong type for groups and similar lists.
-const NO_TEXTS: &str = "expression must return a string or a list of strings";
+const NOT_STRINGS: &str = "expression must return a string or a list of strings";
 
 /// An issuer's claim mappings and validation rules.
 #[derive(Default)]
@@ -66,18 +66,18 @@ impl Rules {
             if !claims.contains_key(claim) {
                 return Err(format!("oidc: required claim {claim} not present in ID token"));
             }
-            let found = text(claims.get(claim)).map_err(|why| format!("oidc: parse claim {claim}: {why}"))?;
+            let found = text(claims.get(claim)).map_err(|reason| format!("oidc: parse claim {claim}: {reason}"))?;
             if found != *wanted {
                 let values = format!("Got = {found}, want = {wanted}");
                 return Err(format!("oidc: required claim {claim} value does not match. {values}"));
             }
         }
         hold(&self.claims, "claims", &seen)
-            .map_err(|why| format!("oidc: error evaluating claim validation expression: {why}"))?;
+            .map_err(|reason| format!("oidc: error evaluating claim validation expression: {reason}"))?;
         if !self.users.is_empty() {
-            let shown = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
-            hold(&self.users, "user", &self.value(&shown))
-                .map_err(|why| format!("oidc: error evaluating user info validation rule: {why}"))?;
+            let rendered = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
+            hold(&self.users, "user", &self.value(&rendered))
+                .map_err(|reason| format!("oidc: error evaluating user info validation rule: {reason}"))?;
         }
         Ok(user)
     }
@@ -86,7 +86,7 @@ impl Rules {
         let (name, prefix) = match &self.username {
             Source::Claim { name, prefix } => (name, prefix),
             Source::Expression(program) => {
-                let failed = |why: String| format!("oidc: error evaluating username claim expression: {why}");
+                let failed = |reason: String| format!("oidc: error evaluating username claim expression: {reason}");
                 return match evaluate(program, "claims", seen).map_err(failed)? {
                     Cel::String(text) if text.is_empty() => {
                         Err("oidc: empty username via CEL expression is not allowed".to_owned())
@@ -95,17 +95,17 @@ impl Rules {
                     _ => Err(failed("username claim expression must return a string".to_owned())),
                 };
             }
-            Source::Nothing => return Err("oidc: nothing says what the user is called".to_owned()),
+            Source::Nothing => return Err("oidc: no username claim or expression is configured".to_owned()),
         };
-        let found =
-            text(claims.get(name)).map_err(|why| format!("oidc: parse username claims {}: {why}", quote(name)))?;
+        let found = text(claims.get(name))
+            .map_err(|reason| format!("oidc: parse username claims {}: {reason}", quote(name)))?;
         if name == "email" {
             match claims.get("email_verified") {
                 None | Some(Value::Bool(true)) => {}
                 Some(Value::Bool(false) | Value::Null) => return Err("oidc: email not verified".to_owned()),
                 Some(other) => {
-                    let why = format!("json: cannot unmarshal {} into Go value of type bool", kind_of(other));
-                    return Err(format!("oidc: parse 'email_verified' claim: {why}"));
+                    let reason = format!("json: cannot unmarshal {} into Go value of type bool", kind_of(other));
+                    return Err(format!("oidc: parse 'email_verified' claim: {reason}"));
                 }
             }
         }
@@ -117,12 +117,13 @@ impl Rules {
             Source::Nothing => Ok(Vec::new()),
             Source::Claim { name, prefix } => {
                 let Some(found) = claims.get(name) else { return Ok(Vec::new()) };
-                let found = texts(found).map_err(|why| format!("oidc: parse groups claim {}: {why}", quote(name)))?;
+                let found =
+                    texts(found).map_err(|reason| format!("oidc: parse groups claim {}: {reason}", quote(name)))?;
                 Ok(found.into_iter().map(|group| format!("{prefix}{group}")).collect())
             }
             Source::Expression(program) => evaluate(program, "claims", seen)
-                .and_then(|found| made_texts(&found))
-                .map_err(|why| format!("oidc: error evaluating group claim expression: {why}")),
+                .and_then(|found| result_strings(&found))
+                .map_err(|reason| format!("oidc: error evaluating group claim expression: {reason}")),
         }
     }
 
@@ -130,10 +131,10 @@ impl Rules {
         match &self.uid {
             Source::Nothing => Ok(String::new()),
             Source::Claim { name, .. } => {
-                text(claims.get(name)).map_err(|why| format!("oidc: parse uid claim {}: {why}", quote(name)))
+                text(claims.get(name)).map_err(|reason| format!("oidc: parse uid claim {}: {reason}", quote(name)))
             }
             Source::Expression(program) => {
-                let failed = |why: String| format!("oidc: error evaluating uid claim expression: {why}");
+                let failed = |reason: String| format!("oidc: error evaluating uid claim expression: {reason}");
                 match evaluate(program, "claims", seen).map_err(failed)? {
                     Cel::String(text) => Ok(text.to_string()),
                     _ => Err(failed("uid claim expression must return a string".to_owned())),
@@ -148,8 +149,9 @@ impl Rules {
             found.insert(extra::CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]);
         }
         for (key, program) in &self.extra {
-            let values = made_texts(&evaluate(program, "claims", seen)?)
-                .map_err(|why| format!("oidc: error evaluating extra claim expression: {}: {why}", program.source()))?;
+            let values = result_strings(&evaluate(program, "claims", seen)?).map_err(|reason| {
+                format!("oidc: error evaluating extra claim expression: {}: {reason}", program.source())
+            })?;
             if !values.is_empty() {
                 found.insert(key.clone(), values);
             }
@@ -187,7 +189,7 @@ impl Rules {
 }
 
 fn evaluate(program: &Program, name: &str, value: &Cel) -> Result<Cel, String> {
-    let mut meter = Meter::new(limit::CALL).interrupted_by(&Interrupt::after(EVALUATION));
+    let mut meter = Meter::new(limit::CALL).interrupted_by(&Interrupt::after(EVALUATION_TIMEOUT));
     let found = program.evaluate(&[(name, value.clone())], &mut meter);
     found.map_err(|error| format!("expression '{}' resulted in error: {error}", program.source()))
 }
@@ -230,15 +232,15 @@ pub(super) fn texts(claim: &Value) -> Result<Vec<String>, String> {
 }
 
 /// The strings that an expression returned, without empty ones.
-fn made_texts(value: &Cel) -> Result<Vec<String>, String> {
+fn result_strings(value: &Cel) -> Result<Vec<String>, String> {
     let mut texts = match value {
         Cel::Null => Vec::new(),
         Cel::String(text) => vec![text.to_string()],
         Cel::List(items) => {
             let texts = items.iter().map(|item| item.as_str().map(str::to_owned));
-            texts.collect::<Result<Vec<_>, _>>().map_err(|_| NO_TEXTS.to_owned())?
+            texts.collect::<Result<Vec<_>, _>>().map_err(|_| NOT_STRINGS.to_owned())?
         }
-        _ => return Err(NO_TEXTS.to_owned()),
+        _ => return Err(NOT_STRINGS.to_owned()),
     };
     texts.retain(|text| !text.is_empty());
     Ok(texts)
@@ -260,7 +262,7 @@ mod tests {
 
     /// The example from the structured authentication documentation, including its token.
     #[test]
-    fn expressions_make_the_user() {
+    fn maps_user_from_expressions() {
         let jwt = json!({
             "claimMappings": {
                 "username": {"expression": "claims.username + ':external-user'"},
@@ -281,11 +283,11 @@ mod tests {
             "nbf": 1_703_232_000, "roles": "user,admin", "sub": "auth", "tenant": "72f988bf-86f1-41af-91ab-2d7cd011db4a",
             "username": "foo", "hd": "example.com",
         });
-        let made = user(jwt.clone(), claims.clone()).unwrap();
-        assert_eq!((made.name.as_str(), made.uid.as_str()), ("foo:external-user", "auth"));
-        assert_eq!(made.groups, ["user", "admin"]);
-        assert_eq!(made.extra["example.com/tenant"], ["72f988bf-86f1-41af-91ab-2d7cd011db4a"]);
-        assert!(made.extra[extra::CREDENTIAL_ID][0].starts_with("JTI=7c33"));
+        let created = user(jwt.clone(), claims.clone()).unwrap();
+        assert_eq!((created.name.as_str(), created.uid.as_str()), ("foo:external-user", "auth"));
+        assert_eq!(created.groups, ["user", "admin"]);
+        assert_eq!(created.extra["example.com/tenant"], ["72f988bf-86f1-41af-91ab-2d7cd011db4a"]);
+        assert!(created.extra[extra::CREDENTIAL_ID][0].starts_with("JTI=7c33"));
         let with = |name: &str, value: Value| {
             let mut claims = claims.clone();
             claims[name] = value;
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_make_the_user() {
+    fn maps_user_from_claims() {
         let claim = |name: &str, prefix: &str| json!({"claim": name, "prefix": prefix});
         let jwt = json!({
             "claimMappings": {"username": claim("email", "o:"), "groups": claim("groups", "g:"), "uid": {"claim": "sub"}},
@@ -312,9 +314,9 @@ mod tests {
         });
         let claims =
             json!({"email": "jane@example.com", "email_verified": true, "groups": "one", "sub": "1", "hd": "a"});
-        let made = user(jwt.clone(), claims.clone()).unwrap();
-        assert_eq!((made.name.as_str(), made.uid.as_str()), ("o:jane@example.com", "1"));
-        assert_eq!(made.groups, ["g:one"]);
+        let created = user(jwt.clone(), claims.clone()).unwrap();
+        assert_eq!((created.name.as_str(), created.uid.as_str()), ("o:jane@example.com", "1"));
+        assert_eq!(created.groups, ["g:one"]);
         let with = |name: &str, value: Value| {
             let mut claims = claims.clone();
             claims[name] = value;
@@ -322,14 +324,14 @@ mod tests {
         };
         assert_eq!(with("groups", json!(["a", "b"])).unwrap().groups, ["g:a", "g:b"]);
         assert_eq!(with("email_verified", json!(false)).unwrap_err(), "oidc: email not verified");
-        let why = "oidc: required claim hd value does not match. Got = b, want = a";
-        assert_eq!(with("hd", json!("b")).unwrap_err(), why);
-        let nobody = user(jwt, json!({"hd": "a"})).unwrap_err();
-        assert_eq!(nobody, "oidc: parse username claims \"email\": claim not present");
+        let reason = "oidc: required claim hd value does not match. Got = b, want = a";
+        assert_eq!(with("hd", json!("b")).unwrap_err(), reason);
+        let anonymous = user(jwt, json!({"hd": "a"})).unwrap_err();
+        assert_eq!(anonymous, "oidc: parse username claims \"email\": claim not present");
     }
 
     #[test]
-    fn fields_go_by_their_escaped_names_too() {
+    fn fields_are_accessible_by_escaped_name() {
         let jwt = json!({"claimMappings": {"username": {"expression": "claims.a__dot__b.c__slash__d[0] + claims['a.b']['e']"}}});
         assert_eq!(user(jwt, json!({"a.b": {"c/d": ["x"], "e": "y"}})).unwrap().name, "xy");
         // A claim with an attacker-chosen name must not shadow another claim.

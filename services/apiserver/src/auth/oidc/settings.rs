@@ -116,10 +116,10 @@ impl Settings {
 }
 
 impl From<&AnonymousUsers> for Anonymous {
-    fn from(said: &AnonymousUsers) -> Self {
-        match said {
-            AnonymousUsers { enabled: false, .. } => Self::Nobody,
-            AnonymousUsers { conditions, .. } if conditions.is_empty() => Self::Everybody,
+    fn from(settings: &AnonymousUsers) -> Self {
+        match settings {
+            AnonymousUsers { enabled: false, .. } => Self::Disabled,
+            AnonymousUsers { conditions, .. } if conditions.is_empty() => Self::AllPaths,
             AnonymousUsers { conditions, .. } => {
                 Self::At(conditions.iter().map(|condition| condition.path.clone()).collect())
             }

@@ -10,7 +10,7 @@ use trireme_kinds::Registry;
 use trireme_service::tasks::Tasks;
 use trireme_testkit::poll;
 
-use crate::auth::test_server::Site;
+use crate::auth::test_server::TestServer;
 use crate::auth::testing::Objects;
 use crate::auth::{Authenticator, build};
 use crate::config::Config;
@@ -27,10 +27,10 @@ fn new_key() -> Arc<SigningKey> {
 }
 
 /// An issuer that publishes this key and any added later. It also serves groups.
-async fn issuer(key: &Arc<SigningKey>) -> (Site, Keys) {
+async fn issuer(key: &Arc<SigningKey>) -> (TestServer, Keys) {
     let keys: Keys = Arc::new(Mutex::new(vec![key.verifying().jwk().unwrap()]));
     let (published, key) = (keys.clone(), key.clone());
-    let site = Site::start(move |origin, asked| match asked.path.as_str() {
+    let server = TestServer::start(move |origin, requests| match requests.path.as_str() {
         "/.well-known/openid-configuration" | "/elsewhere" => {
             (200, json!({"issuer": origin, "jwks_uri": format!("{origin}/keys")}).to_string())
         }
@@ -38,7 +38,7 @@ async fn issuer(key: &Arc<SigningKey>) -> (Site, Keys) {
         "/groups" => (200, token(&key, origin, &json!({"groups": ["far"]}))),
         _ => (404, String::new()),
     });
-    (site.await, keys)
+    (server.await, keys)
 }
 
 /// Jane's token, with these extra claims.
@@ -62,12 +62,12 @@ fn authenticator(flags: &[String]) -> Authenticator {
 
 /// The messages are upstream's and go-oidc's.
 #[tokio::test]
-async fn an_issuer_of_the_flags_is_believed() {
+async fn trusts_the_issuer_from_flags() {
     let key = new_key();
-    let (site, published) = issuer(&key).await;
-    let (url, dir) = (site.origin.as_str(), tempfile::tempdir().unwrap());
+    let (server, published) = issuer(&key).await;
+    let (url, dir) = (server.origin.as_str(), tempfile::tempdir().unwrap());
     let authority = dir.path().join("ca.crt");
-    std::fs::write(&authority, &site.authority).unwrap();
+    std::fs::write(&authority, &server.authority).unwrap();
     let authenticator = authenticator(&[
         format!("--oidc-issuer-url={url}"),
         format!("--oidc-ca-file={}", authority.display()),
@@ -76,36 +76,41 @@ async fn an_issuer_of_the_flags_is_believed() {
         "--oidc-groups-prefix=oidc:".to_owned(),
         "--oidc-signing-algs=ES256".to_owned(),
     ]);
-    let whose = async |token: String| authenticator.token(&token, &[]).await.map(|proven| proven.user);
+    let owner = async |token: String| authenticator.token(&token, &[]).await.map(|proven| proven.user);
 
-    let jane = whose(token(&key, url, &json!({"groups": ["dev"]}))).await.unwrap();
+    let jane = owner(token(&key, url, &json!({"groups": ["dev"]}))).await.unwrap();
     assert_eq!((jane.name, jane.groups), (format!("{url}#jane"), vec!["oidc:dev".to_owned()]));
     let sources = json!({"s": {"endpoint": format!("{url}/groups"), "access_token": "secret"}});
     let far = json!({"_claim_names": {"groups": "s"}, "_claim_sources": sources});
-    assert_eq!(whose(token(&key, url, &far)).await.unwrap().groups, ["oidc:far"]);
-    assert!(site.asked().iter().any(|asked| asked.path == "/groups" && asked.authorization == "Bearer secret"));
+    assert_eq!(owner(token(&key, url, &far)).await.unwrap().groups, ["oidc:far"]);
+    assert!(
+        server
+            .requests()
+            .iter()
+            .any(|requests| requests.path == "/groups" && requests.authorization == "Bearer secret")
+    );
 
-    for (claims, why) in [
+    for (claims, reason) in [
         (json!({"exp": 1}), "oidc: token is expired (Token Expiry: 1970-01-01 00:00:01 +0000 UTC)"),
         (json!({"aud": ["others"]}), "oidc: expected audience \"kubernetes\" got [\"others\"]"),
     ] {
-        let refused = whose(token(&key, url, &claims)).await.unwrap_err();
-        assert_eq!(refused, format!("oidc: verify token: {why}"));
+        let rejected = owner(token(&key, url, &claims)).await.unwrap_err();
+        assert_eq!(rejected, format!("oidc: verify token: {reason}"));
     }
-    assert_eq!(whose(token(&key, "https://other", &json!({}))).await.unwrap_err(), "invalid bearer token");
+    assert_eq!(owner(token(&key, "https://other", &json!({}))).await.unwrap_err(), "invalid bearer token");
 
     let new = new_key();
     let signed = token(&new, url, &json!({}));
-    let why = "oidc: verify token: failed to verify signature: failed to verify id token signature";
-    assert_eq!(whose(signed.clone()).await.unwrap_err(), why);
+    let reason = "oidc: verify token: failed to verify signature: failed to verify id token signature";
+    assert_eq!(owner(signed.clone()).await.unwrap_err(), reason);
     published.lock().push(new.verifying().jwk().unwrap());
-    assert!(whose(signed).await.is_ok(), "the issuer is asked for a key that nobody knows");
+    assert!(owner(signed).await.is_ok(), "an unknown key triggers a refresh");
 }
 
 /// As in go-oidc, callers share an in-flight fetch whether it succeeds or fails.
 #[tokio::test]
-async fn those_who_wait_for_keys_hear_that_there_are_none() {
-    let site = Site::start(|origin, asked| match asked.path.as_str() {
+async fn waiters_share_a_failed_key_fetch() {
+    let server = TestServer::start(|origin, requests| match requests.path.as_str() {
         "/.well-known/openid-configuration" => {
             (200, json!({"issuer": origin, "jwks_uri": format!("{origin}/keys")}).to_string())
         }
@@ -114,29 +119,29 @@ async fn those_who_wait_for_keys_hear_that_there_are_none() {
     .await;
     let dir = tempfile::tempdir().unwrap();
     let authority = dir.path().join("ca.crt");
-    std::fs::write(&authority, &site.authority).unwrap();
+    std::fs::write(&authority, &server.authority).unwrap();
     let authenticator = authenticator(&[
-        format!("--oidc-issuer-url={}", site.origin),
+        format!("--oidc-issuer-url={}", server.origin),
         format!("--oidc-ca-file={}", authority.display()),
         "--oidc-client-id=kubernetes".to_owned(),
         "--oidc-signing-algs=ES256".to_owned(),
     ]);
     let key = new_key();
-    let [first, second] = ["1", "2"].map(|id| token(&key, &site.origin, &json!({"jti": id})));
+    let [first, second] = ["1", "2"].map(|id| token(&key, &server.origin, &json!({"jti": id})));
     let (first, second) = tokio::join!(authenticator.token(&first, &[]), authenticator.token(&second, &[]));
-    for refused in [first.unwrap_err(), second.unwrap_err()] {
-        assert!(refused.contains("failed to verify signature: fetching keys Get "), "{refused}");
+    for rejected in [first.unwrap_err(), second.unwrap_err()] {
+        assert!(rejected.contains("failed to verify signature: fetching keys Get "), "{rejected}");
     }
-    assert_eq!(site.asked().iter().filter(|asked| asked.path == "/keys").count(), 1);
+    assert_eq!(server.requests().iter().filter(|requests| requests.path == "/keys").count(), 1);
 }
 
 #[tokio::test]
 async fn the_file_is_read_again_when_it_changes() {
     let (first, second) = (new_key(), new_key());
     let ((one, _), (two, _)) = (issuer(&first).await, issuer(&second).await);
-    let written = |site: &Site| {
+    let written = |server: &TestServer| {
         let issuer = json!({
-            "url": site.origin, "discoveryURL": format!("{}/elsewhere", site.origin), "certificateAuthority": site.authority,
+            "url": server.origin, "discoveryURL": format!("{}/elsewhere", server.origin), "certificateAuthority": server.authority,
             "audiences": ["a", "kubernetes"], "audienceMatchPolicy": "MatchAny",
         });
         let jwt = json!([{"issuer": issuer, "claimMappings": {"username": {"expression": "claims.sub + '@site'"}}}]);
@@ -157,8 +162,8 @@ async fn the_file_is_read_again_when_it_changes() {
     assert_eq!(authenticator.authenticate(&Credentials::default(), "/api").await.unwrap_err().code(), 401);
 
     std::fs::write(&file, written(&two)).unwrap();
-    let look = async || authenticator.token(&theirs, &[]).await.ok();
-    poll::found("the new issuer", poll::TIMEOUT, look).await.unwrap();
+    let check = async || authenticator.token(&theirs, &[]).await.ok();
+    poll::found("the new issuer", poll::TIMEOUT, check).await.unwrap();
     // Use a new token, because results are cached for a few seconds.
     let ours = token(&first, &one.origin, &json!({"jti": "new"}));
     assert_eq!(authenticator.token(&ours, &[]).await.unwrap_err(), "invalid bearer token");
@@ -166,12 +171,12 @@ async fn the_file_is_read_again_when_it_changes() {
 
 #[test]
 fn flags_and_file_exclude_each_other() {
-    let refused = |flags: &[&str]| {
+    let rejected = |flags: &[&str]| {
         let config = Config::try_parse_from(["trireme-apiserver"].iter().chain(flags)).unwrap();
         config.tokens.settings().unwrap_err().to_string()
     };
-    let why = "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set";
-    assert_eq!(refused(&["--oidc-issuer-url=https://a"]), why);
-    let why = "authentication-config file and oidc-* flags are mutually exclusive";
-    assert_eq!(refused(&["--authentication-config=a", "--oidc-client-id=b"]), why);
+    let reason = "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set";
+    assert_eq!(rejected(&["--oidc-issuer-url=https://a"]), reason);
+    let reason = "authentication-config file and oidc-* flags are mutually exclusive";
+    assert_eq!(rejected(&["--authentication-config=a", "--oidc-client-id=b"]), reason);
 }

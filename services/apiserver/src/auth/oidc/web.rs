@@ -20,25 +20,25 @@ use crate::outbound::trust;
 /// The timeout for fetching a document.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum document size.
-const LONGEST: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 /// The maximum number of redirects.
-const MOVES: usize = 10;
+const MAX_REDIRECTS: usize = 10;
 /// How much of an error response is reported.
-const TOLD: usize = 1024;
+const MAX_ERROR_BYTES: usize = 1024;
 
 /// An HTTPS client for one set of trusted CAs.
 #[derive(Clone)]
-pub(super) struct Web {
+pub(super) struct HttpsClient {
     tls: Arc<ClientConfig>,
 }
 
 pub(super) struct Document {
     pub(super) body: Bytes,
     /// How long it may be cached.
-    pub(super) life: Duration,
+    pub(super) ttl: Duration,
 }
 
-impl Web {
+impl HttpsClient {
     /// Trusts these CAs (PEM), or the system roots if there are none.
     pub(super) fn new(authorities: &str) -> Result<Self, String> {
         let verifier = trust::verifier(authorities.as_bytes())?;
@@ -48,41 +48,45 @@ impl Web {
 
     /// Fetches a document, sending `token` unless it is empty.
     pub(super) async fn get(&self, url: &str, token: &str) -> Result<Document, String> {
-        let answered = timeout(TIMEOUT, self.follow(url, token)).await;
-        let answered = answered.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
-        answered.map_err(|why| format!("Get {}: {why}", quote(url)))
+        let responded = timeout(TIMEOUT, self.follow(url, token)).await;
+        let responded = responded.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
+        responded.map_err(|reason| format!("Get {}: {reason}", quote(url)))
     }
 
     async fn follow(&self, url: &str, token: &str) -> Result<Document, String> {
-        let mut url = Url::parse(url).map_err(|why| why.to_string())?;
-        for _ in 0..MOVES {
-            let (head, body) = self.ask(&url, token).await?.into_parts();
+        let mut url = Url::parse(url).map_err(|reason| reason.to_string())?;
+        for _ in 0..MAX_REDIRECTS {
+            let (head, body) = self.call(&url, token).await?.into_parts();
             // Do not follow redirects with a token, which would leak it.
-            let moved = head.headers.get(LOCATION).filter(|_| head.status.is_redirection() && token.is_empty());
-            if let Some(place) = moved.and_then(|place| place.to_str().ok()) {
-                url = url.join(place).map_err(|why| why.to_string())?;
+            let redirect = head.headers.get(LOCATION).filter(|_| head.status.is_redirection() && token.is_empty());
+            if let Some(location) = redirect.and_then(|location| location.to_str().ok()) {
+                url = url.join(location).map_err(|reason| reason.to_string())?;
                 continue;
             }
-            let body = Limited::new(body, LONGEST).collect().await.map_err(|error| error.to_string())?.to_bytes();
+            let body = Limited::new(body, MAX_BYTES).collect().await.map_err(|error| error.to_string())?.to_bytes();
             if head.status != StatusCode::OK {
-                return Err(format!("{}: {}", head.status, String::from_utf8_lossy(&body[..body.len().min(TOLD)])));
+                return Err(format!(
+                    "{}: {}",
+                    head.status,
+                    String::from_utf8_lossy(&body[..body.len().min(MAX_ERROR_BYTES)])
+                ));
             }
-            return Ok(Document { body, life: life(&head.headers) });
+            return Ok(Document { body, ttl: ttl(&head.headers) });
         }
-        Err(format!("stopped after {MOVES} redirects"))
+        Err(format!("stopped after {MAX_REDIRECTS} redirects"))
     }
 
-    async fn ask(&self, url: &Url, token: &str) -> Result<Response<Incoming>, String> {
+    async fn call(&self, url: &Url, token: &str) -> Result<Response<Incoming>, String> {
         if url.scheme() != "https" {
             return Err("URL scheme must be https".to_owned());
         }
         let named = url.host_str().unwrap_or_default();
         let host = named.trim_matches(['[', ']']);
-        let place = Endpoint {
+        let location = Endpoint {
             host,
             port: url.port_or_known_default().unwrap_or(443),
             foreign: false,
-            patience: TIMEOUT,
+            connect_timeout: TIMEOUT,
             tls: Some((host, self.tls.clone())),
         };
         let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());
@@ -94,13 +98,13 @@ impl Web {
             headers.insert(AUTHORIZATION, value(&format!("Bearer {token}"))?);
         }
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let answer = place.send(Method::GET, &format!("{}{query}", url.path()), headers, empty()).await;
-        answer.map_err(|status| status.message)
+        let response = location.send(Method::GET, &format!("{}{query}", url.path()), headers, empty()).await;
+        response.map_err(|status| status.message)
     }
 }
 
 /// How long a shared cache may keep a response with these headers.
-fn life(headers: &HeaderMap) -> Duration {
+fn ttl(headers: &HeaderMap) -> Duration {
     let text = headers.get(CACHE_CONTROL).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let text = text.to_ascii_lowercase();
     let directives = || text.split(',').map(str::trim);
@@ -118,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_say_how_long_they_last() {
+    fn ttl_follows_cache_headers() {
         for (value, seconds) in [
             ("public, max-age=3600", 3600),
             ("max-age=3600, s-maxage=60", 60),
@@ -127,14 +131,14 @@ mod tests {
             ("", 0),
         ] {
             let headers = HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static(value))]);
-            assert_eq!(life(&headers), Duration::from_secs(seconds), "{value}");
+            assert_eq!(ttl(&headers), Duration::from_secs(seconds), "{value}");
         }
     }
 
     /// An attacker who could replace keys in transit could sign tokens for any user.
     #[tokio::test]
-    async fn nothing_is_fetched_in_the_clear() {
-        let refusal = Web::new("").unwrap().get("http://127.0.0.1:1/keys", "").await.err().unwrap();
-        assert!(refusal.ends_with("URL scheme must be https"), "{refusal}");
+    async fn rejects_plain_http() {
+        let rejection = HttpsClient::new("").unwrap().get("http://127.0.0.1:1/keys", "").await.err().unwrap();
+        assert!(rejection.ends_with("URL scheme must be https"), "{rejection}");
     }
 }

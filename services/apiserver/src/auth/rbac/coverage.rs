@@ -10,12 +10,12 @@ use super::rule::{PolicyRule, matches_url};
 use crate::contract::user::quoted_list;
 
 /// The maximum number of short-string comparisons in one check.
-const MOST_COMPARISONS: usize = 10_000_000;
+const MAX_COMPARISONS: usize = 10_000_000;
 /// The number of bytes that count as one short string.
 const WORD: usize = 64;
 /// The maximum size, in bytes, of the reported missing permissions.
-const MOST_TOLD: usize = 1 << 20;
-const CUT_SHORT: &str =
+const MAX_REPORTED_BYTES: usize = 1 << 20;
+const TRUNCATED: &str =
     "(too many permissions to check them all; the verbs \"escalate\" and \"bind\" grant without a check)";
 
 /// The permissions that are not covered.
@@ -49,7 +49,7 @@ pub(crate) fn covers(held: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), U
     use List::{Groups, Names, Resources, Urls, Verbs};
     let held: Vec<_> = held.iter().collect();
     let of_all_names: Vec<_> = held.iter().copied().filter(|rule| rule.resource_names.is_empty()).collect();
-    let mut walk = Walk { comparisons_left: MOST_COMPARISONS, bytes_left: MOST_TOLD, missing: Vec::new() };
+    let mut walk = Walk { comparisons_left: MAX_COMPARISONS, bytes_left: MAX_REPORTED_BYTES, missing: Vec::new() };
     let walked = wanted.iter().try_for_each(|rule| {
         if rule.resource_names.is_empty() {
             walk.through(rule, &[Groups, Resources, Verbs], &of_all_names, &mut Vec::new())?;
@@ -160,7 +160,7 @@ impl Uncovered {
             }
         }
         lines.extend(simple.values().map(line));
-        lines.into_iter().chain((!self.is_complete).then(|| CUT_SHORT.to_owned())).collect()
+        lines.into_iter().chain((!self.is_complete).then(|| TRUNCATED.to_owned())).collect()
     }
 }
 
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_may_be_given() {
+    fn held_permissions_are_covered() {
         let held = [rule(&["get", "list"], &[""], &["pods", "*/scale"]), rule(&["*"], &["apps"], &["*"])];
         assert_eq!(
             covers(&held, &[rule(&["list"], &[""], &["pods"]), rule(&["create"], &["apps"], &["deployments"])]),
@@ -197,13 +197,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_reads_like_upstream() {
+    fn missing_permissions_match_upstream() {
         let missing = covers(&[], &[rule(&["get", "list"], &[""], &["secrets"])]).unwrap_err();
         assert_eq!(missing.lines(), [r#"{APIGroups:[""], Resources:["secrets"], Verbs:["get" "list"]}"#]);
     }
 
     #[test]
-    fn some_names_are_not_all() {
+    fn resource_names_do_not_cover_all_names() {
         let all = [rule(&["get"], &[""], &["secrets"])];
         let named = |name: &str| [PolicyRule { resource_names: vec![name.to_owned()], ..all[0].clone() }];
         assert!(covers(&all, &named("a")).is_ok() && covers(&named("a"), &named("a")).is_ok());
@@ -211,12 +211,12 @@ mod tests {
     }
 
     #[test]
-    fn a_billion_permissions_are_not_spelled_out() {
+    fn huge_rules_are_not_expanded() {
         let words = ["a"; 1000];
         for held in [vec![], vec![rule(&["*"], &["*"], &["*"])]] {
             let lines = covers(&held, &[rule(&words, &words, &words)]).unwrap_err().lines();
-            assert_eq!(lines.last().unwrap(), CUT_SHORT);
-            assert!(lines.concat().len() < MOST_TOLD);
+            assert_eq!(lines.last().unwrap(), TRUNCATED);
+            assert!(lines.concat().len() < MAX_REPORTED_BYTES);
         }
     }
 }

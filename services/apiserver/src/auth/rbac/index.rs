@@ -108,11 +108,11 @@ impl Index {
             let key = key(stored);
             let known = self.bindings.get(&key).filter(|binding| binding.revision == stored.revision);
             let binding = known.cloned().unwrap_or_else(|| Arc::new(Binding::read(stored)));
-            let place = match &binding.scope {
+            let location = match &binding.scope {
                 Scope::Cluster => &mut next.cluster,
                 Scope::Namespace(namespace) => next.namespaces.entry(namespace.clone()).or_default(),
             };
-            place.add(binding.clone());
+            location.add(binding.clone());
             next.bindings.insert(key, binding);
         }
         let gatherers =

@@ -27,16 +27,16 @@ pub(crate) struct PolicyRule {
 impl PolicyRule {
     /// Whether the rule allows the request.
     #[must_use]
-    pub(crate) fn allows(&self, asked: &Attributes<'_>) -> bool {
-        if !has_or_star(&self.verbs, asked.verb) {
+    pub(crate) fn allows(&self, attributes: &Attributes<'_>) -> bool {
+        if !has_or_star(&self.verbs, attributes.verb) {
             return false;
         }
-        if asked.is_resource {
-            has_or_star(&self.api_groups, asked.group)
-                && self.resources.iter().any(|r| matches_resource(r, asked.resource, asked.subresource))
-                && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == asked.name))
+        if attributes.is_resource {
+            has_or_star(&self.api_groups, attributes.group)
+                && self.resources.iter().any(|r| matches_resource(r, attributes.resource, attributes.subresource))
+                && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == attributes.name))
         } else {
-            self.non_resource_urls.iter().any(|url| matches_url(url, asked.path))
+            self.non_resource_urls.iter().any(|url| matches_url(url, attributes.path))
         }
     }
 }

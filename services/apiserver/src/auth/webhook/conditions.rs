@@ -8,11 +8,11 @@ use trireme_kinds::admission::Names;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use crate::auth::EVALUATION;
+use crate::auth::EVALUATION_TIMEOUT;
 use crate::auth::configuration::MatchCondition;
 
 /// The maximum number of match conditions.
-const MOST: usize = 64;
+const MAX_CONDITIONS: usize = 64;
 
 /// The match conditions of one webhook.
 #[derive(Debug, Default)]
@@ -24,8 +24,8 @@ impl Conditions {
     /// Compiles the conditions. `at` is the webhook's field path.
     pub(in crate::auth) fn read(conditions: &[MatchCondition], at: &Path) -> Result<Self, ErrorList> {
         let list = at.child("matchConditions");
-        if conditions.len() > MOST {
-            return Err(vec![field::too_many(&list, conditions.len(), MOST)]);
+        if conditions.len() > MAX_CONDITIONS {
+            return Err(vec![field::too_many(&list, conditions.len(), MAX_CONDITIONS)]);
         }
         let (names, mut seen) = (Names::of_access(), HashSet::new());
         let (mut programs, mut errors) = (Vec::new(), ErrorList::new());
@@ -38,7 +38,7 @@ impl Conditions {
             } else {
                 match names.compile(expression, &[Type::Bool]) {
                     Ok(expression) => programs.push(expression.program()),
-                    Err(why) => errors.push(field::invalid(&at, expression, why)),
+                    Err(reason) => errors.push(field::invalid(&at, expression, reason)),
                 }
             }
         }
@@ -52,7 +52,7 @@ impl Conditions {
 
     /// Whether all conditions are true for a review. A false condition takes precedence over errors in others.
     pub(super) fn hold(&self, spec: &Json) -> Result<bool, String> {
-        let (given, interrupt) = ([("request", from_json(spec))], Interrupt::after(EVALUATION));
+        let (given, interrupt) = ([("request", from_json(spec))], Interrupt::after(EVALUATION_TIMEOUT));
         let mut failed = Vec::new();
         for program in &self.0 {
             let source = program.source();

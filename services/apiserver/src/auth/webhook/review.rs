@@ -60,8 +60,8 @@ impl Status {
     pub(super) fn decision(self) -> Decision {
         match (self.denied, self.allowed) {
             (true, true) => {
-                let why = "webhook subject access review returned both allow and deny response";
-                Decision { error: Some(why.to_owned()), ..Decision::deny(self.reason) }
+                let reason = "webhook subject access review returned both allow and deny response";
+                Decision { error: Some(reason.to_owned()), ..Decision::deny(self.reason) }
             }
             (true, false) => Decision::deny(self.reason),
             (false, true) => Decision::allow(self.reason),

@@ -15,8 +15,8 @@ use crate::contract::{Context, Objects, Stored};
 use crate::controllers::ensure::unless_gone;
 
 /// The initial delay between checks while objects remain. It doubles up to the maximum.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Finalizes one CRD.
 pub(super) struct Finalizer {
@@ -40,7 +40,7 @@ impl Finalizer {
 
     /// Runs until dropped, which happens when the CRD no longer needs finalizing.
     pub(super) async fn run(self) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let pass = async { self.report(&self.advance().await?).await };
             if let Err(error) = unless_gone(pass.await) {
@@ -77,7 +77,7 @@ impl Finalizer {
     /// Tries all deletions, then reports the first failure.
     async fn delete(&self, kind: &Arc<Kind>, objects: &[Arc<Stored>]) -> Result<(), Status> {
         let mut outcome = Ok(());
-        for object in objects.iter().filter(|object| object.glance().deletion_timestamp.is_none()) {
+        for object in objects.iter().filter(|object| object.summary().deletion_timestamp.is_none()) {
             let (context, options) = (Context::internal(CHECK), json!({"preconditions": {"uid": object.uid}}));
             let deleted = self.objects.delete(&context, kind, &object.namespace, &object.name, &options).await;
             outcome = outcome.and(unless_gone(deleted));
@@ -89,7 +89,7 @@ impl Finalizer {
     async fn report(&self, progress: &Progress) -> Result<(), Status> {
         let (terminating, reason, message) = match progress {
             Progress::Deleting => (true, "InstanceDeletionInProgress", "CustomResource deletion is in progress"),
-            Progress::Failed(why) => (true, "InstanceDeletionFailed", why.as_str()),
+            Progress::Failed(error) => (true, "InstanceDeletionFailed", error.as_str()),
             Progress::Done { reason, message } => (false, *reason, *message),
         };
         let context = Context::internal(CHECK);

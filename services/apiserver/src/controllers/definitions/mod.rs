@@ -16,7 +16,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, time};
 
 use super::ensure::unless_gone;
-use super::{BootstrapController, Surroundings};
+use super::{BootstrapController, ControllerContext};
 use crate::contract::{Context, Objects};
 use crate::error::Error;
 use finalizer::Finalizer;
@@ -35,9 +35,9 @@ pub(crate) struct Definitions {
 
 impl Definitions {
     /// Creates the controller.
-    pub(crate) fn new(around: &Surroundings) -> Result<Self, Error> {
-        let kind = around.kind("apiextensions.k8s.io", "customresourcedefinitions")?;
-        Ok(Self { objects: around.objects.clone(), kind, done: AtomicU64::new(u64::MAX), finalizers: Mutex::default() })
+    pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
+        let kind = deps.kind("apiextensions.k8s.io", "customresourcedefinitions")?;
+        Ok(Self { objects: deps.objects.clone(), kind, done: AtomicU64::new(u64::MAX), finalizers: Mutex::default() })
     }
 
     /// Runs a finalizer task for exactly those CRDs that need one.
@@ -81,15 +81,15 @@ impl BootstrapController for Definitions {
         CHECK
     }
 
-    fn rhythm(&self) -> Duration {
+    fn interval(&self) -> Duration {
         Duration::from_millis(200)
     }
 
-    fn follows(&self) -> Option<&Kind> {
+    fn watched_kind(&self) -> Option<&Kind> {
         Some(&self.kind)
     }
 
-    fn holds_readiness(&self) -> bool {
+    fn blocks_readiness(&self) -> bool {
         false
     }
 

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_read_as_it_stands_and_written_as_go_does() {
+    fn preserves_order_and_serializes_like_go() {
         let text = r#"{"b":[1,-2,1.5,null,true],"a":{"z":"<&>","b":{}},"b":"again"}"#;
         let written = text.replace("<&>", "\\u003c\\u0026\\u003e");
         assert_eq!(Text::read(text.as_bytes()).unwrap().json(), written);
@@ -196,7 +196,7 @@ mod tests {
 
     /// The order of k8s.io/api's structs.
     #[test]
-    fn fields_stand_as_they_are_declared() {
+    fn fields_are_in_declaration_order() {
         let kind = Registry::builtin().by_kind("autoscaling", "v1", "HorizontalPodAutoscaler").unwrap();
         let object = json!({
             "apiVersion": "autoscaling/v1",

@@ -71,8 +71,8 @@ impl Text {
 
     /// Returns the value at a path.
     fn at(&mut self, path: &str) -> Option<&mut Self> {
-        let (place, step) = self.holder(path)?;
-        match place {
+        let (target, step) = self.holder(path)?;
+        match target {
             Self::Map(entries) => entries.iter_mut().find(|(key, _)| *key == step).map(|(_, value)| value),
             Self::List(list) => index(list.len(), &step).and_then(|at| list.get_mut(at)),
             Self::Scalar(_) => None,
@@ -80,8 +80,8 @@ impl Text {
     }
 
     fn take(&mut self, path: &str) -> Option<Self> {
-        let (place, step) = self.holder(path)?;
-        match place {
+        let (target, step) = self.holder(path)?;
+        match target {
             Self::Map(entries) => {
                 let at = entries.iter().position(|(key, _)| *key == step)?;
                 Some(entries.remove(at).1)
@@ -93,8 +93,8 @@ impl Text {
 
     /// Sets the value at a path. In a list, `inserts` puts it before the existing item.
     fn set(&mut self, path: &str, value: Self, inserts: bool) -> Option<()> {
-        let (place, step) = self.holder(path)?;
-        match place {
+        let (target, step) = self.holder(path)?;
+        match target {
             Self::Map(entries) => put(entries, step, value),
             Self::List(list) if inserts && step == "-" => list.push(value),
             Self::List(list) if inserts => list.insert(index(list.len() + 1, &step)?, value),
@@ -110,10 +110,10 @@ impl Text {
     /// Returns the container of a path's target, and the path's last segment. Enters everything along the path.
     fn holder(&mut self, path: &str) -> Option<(&mut Self, String)> {
         let (above, last) = path.rsplit_once('/')?;
-        let mut place = self;
+        let mut target = self;
         for step in above.split('/').skip(1) {
             let step = unescape(step);
-            place = match place {
+            target = match target {
                 Self::Map(entries) => &mut entries.iter_mut().find(|(key, _)| *key == step)?.1,
                 Self::List(list) => {
                     let at = index(list.len(), &step)?;
@@ -121,9 +121,9 @@ impl Text {
                 }
                 Self::Scalar(_) => return None,
             };
-            place.enter();
+            target.enter();
         }
-        Some((place, unescape(last)))
+        Some((target, unescape(last)))
     }
 
     /// Entering a map turns it into a Go map: sorted, with unique keys.
@@ -204,7 +204,7 @@ fn merge(own: &mut Vec<(String, Text)>, mut patch: Vec<(String, Text)>) {
         match (at.map(|at| &mut own[at].1), value) {
             (Some(Text::Map(own)), Text::Map(patch)) => merge(own, patch),
             // A value that replaces a map is left as written.
-            (Some(place @ Text::Map(_)), other) => *place = other,
+            (Some(target @ Text::Map(_)), other) => *target = other,
             (_, other) => {
                 value = other;
                 value.prune();
@@ -234,7 +234,7 @@ mod tests {
 
     /// The results of evanphx/json-patch v4, which upstream uses, for the same input.
     #[test]
-    fn a_merge_sorts_what_it_enters() {
+    fn merge_sorts_visited_maps() {
         let merged = |patch: &str| read(OBJECT).merged(read(patch)).json();
         assert_eq!(
             merged(r#"{"kind":"X"}"#),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_sort_what_they_pass() {
+    fn operations_sort_visited_maps() {
         let patched = |patch: &str| read(OBJECT).patched(&read(patch)).unwrap().json();
         assert_eq!(
             patched(r#"[{"op":"add","path":"/l/0/b","value":{"y":1,"x":2}}]"#),

@@ -13,7 +13,7 @@ use crate::config::{BackendOptions, Mode};
 use crate::rate_limit::TokenBucket;
 
 /// The maximum number of events written at once, and the queue capacity when requests block on their events.
-const AT_ONCE: usize = 4096;
+const MAX_BATCH: usize = 4096;
 /// The annotation that marks an event whose objects were omitted.
 const TRUNCATED: &str = "audit.k8s.io/truncated";
 
@@ -35,9 +35,9 @@ pub(super) struct Item {
 /// The sending side of an audit backend.
 #[derive(Debug)]
 pub(super) struct Backend {
-    place: Destination,
+    destination: Destination,
     mode: Mode,
-    longest: Option<usize>,
+    max_event_bytes: Option<usize>,
     items: mpsc::Sender<Item>,
 }
 
@@ -48,21 +48,21 @@ struct Listed<'a>(&'a Value);
 
 impl Backend {
     /// Creates a backend and the queue that receives its events. The queue closes when `end` is cancelled.
-    pub(super) fn new(place: Destination, manner: &BackendOptions, end: CancellationToken) -> (Self, Queue) {
+    pub(super) fn new(destination: Destination, options: &BackendOptions, end: CancellationToken) -> (Self, Queue) {
         // The log takes all queued events. A webhook gets them one at a time unless batching is enabled.
-        let alone = if place == Destination::Log { AT_ONCE } else { 1 };
-        let (buffer, most, wait) = match manner.mode {
-            Mode::Batch if manner.batch > 1 => {
-                (manner.buffer, manner.batch, Some(manner.wait).filter(|wait| !wait.is_zero()))
+        let alone = if destination == Destination::Log { MAX_BATCH } else { 1 };
+        let (buffer, max, wait) = match options.mode {
+            Mode::Batch if options.batch > 1 => {
+                (options.buffer, options.batch, Some(options.wait).filter(|wait| !wait.is_zero()))
             }
-            Mode::Batch => (manner.buffer, alone, None),
-            Mode::Blocking | Mode::BlockingStrict => (AT_ONCE, alone, None),
+            Mode::Batch => (options.buffer, alone, None),
+            Mode::Blocking | Mode::BlockingStrict => (MAX_BATCH, alone, None),
         };
         let (items, inbox) = mpsc::channel(buffer.clamp(1, Semaphore::MAX_PERMITS));
-        let throttle = manner.throttle.filter(|_| manner.mode == Mode::Batch);
+        let throttle = options.throttle.filter(|_| options.mode == Mode::Batch);
         let throttle = throttle.map(|(rate, burst)| TokenBucket::new(rate, burst));
-        let outlet = Self { place, mode: manner.mode, longest: manner.longest, items };
-        (outlet, Queue { items: inbox, most, wait, throttle, end })
+        let backend = Self { destination, mode: options.mode, max_event_bytes: options.max_event_bytes, items };
+        (backend, Queue { items: inbox, max_batch: max, wait, throttle, end })
     }
 
     /// Queues an event and, in a blocking mode, waits until it is recorded or `until` passes. Returns whether the
@@ -73,13 +73,13 @@ impl Backend {
             self.offer(Item { text, done: None });
             return true;
         }
-        let (done, heard) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         let sent = timeout_at(until, self.items.send(Item { text, done: Some(done) })).await;
         if !sent.is_ok_and(|sent| sent.is_ok()) {
-            lost(self.place, 1);
+            lost(self.destination, 1);
             return self.mode == Mode::Blocking;
         }
-        let recorded = timeout_at(until, heard).await.is_ok_and(|heard| heard.unwrap_or(false));
+        let recorded = timeout_at(until, receiver).await.is_ok_and(|receiver| receiver.unwrap_or(false));
         recorded || self.mode == Mode::Blocking
     }
 
@@ -94,32 +94,34 @@ impl Backend {
         let item = match self.items.try_send(item) {
             Ok(()) => return,
             Err(TrySendError::Full(item)) if self.mode != Mode::Batch => item,
-            Err(_) => return lost(self.place, 1),
+            Err(_) => return lost(self.destination, 1),
         };
         // In a blocking mode, a full queue must not drop the event.
         match Handle::try_current() {
             Ok(runtime) => {
-                let (items, place) = (self.items.clone(), self.place);
+                let (items, destination) = (self.items.clone(), self.destination);
                 runtime.spawn(async move {
                     if items.send(item).await.is_err() {
-                        lost(place, 1);
+                        lost(destination, 1);
                     }
                 });
             }
-            Err(_) => lost(self.place, 1),
+            Err(_) => lost(self.destination, 1),
         }
     }
 
     /// Serializes the event, or returns `None` if it is too large.
     fn write(&self, event: &Value) -> Option<Vec<u8>> {
-        let text = self.place.write(event);
-        let Some(longest) = self.longest.filter(|longest| text.len() > *longest) else { return Some(text) };
+        let text = self.destination.write(event);
+        let Some(max_event_bytes) = self.max_event_bytes.filter(|max_event_bytes| text.len() > *max_event_bytes) else {
+            return Some(text);
+        };
         let text = if matches!(event["level"].as_str(), Some("Request" | "RequestResponse")) {
-            self.place.write(&truncated(event))
+            self.destination.write(&truncated(event))
         } else {
             text
         };
-        if text.len() <= longest {
+        if text.len() <= max_event_bytes {
             return Some(text);
         }
         metrics::counter!("apiserver_audit_error_total", "plugin" => "truncate").increment(1);
@@ -158,8 +160,8 @@ impl Serialize for Listed<'_> {
 }
 
 /// Counts dropped events.
-pub(super) fn lost(place: Destination, count: usize) {
-    metrics::counter!("apiserver_audit_error_total", "plugin" => place.name()).increment(count as u64);
+pub(super) fn lost(destination: Destination, count: usize) {
+    metrics::counter!("apiserver_audit_error_total", "plugin" => destination.name()).increment(count as u64);
 }
 
 /// Returns the event without its request and response objects.

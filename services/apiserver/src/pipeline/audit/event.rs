@@ -7,10 +7,10 @@ use trireme_machinery::time;
 
 use crate::contract::record::{Level, Stage};
 use crate::contract::{Context, Request};
-use crate::pipeline::Answer;
+use crate::pipeline::ApiResponse;
 
 /// The maximum length of the recorded user agent.
-const LONGEST_AGENT: usize = 1024;
+const MAX_USER_AGENT_LEN: usize = 1024;
 
 /// Builds the event for a received request.
 pub(super) fn received(context: &Context, request: &Request) -> Value {
@@ -24,7 +24,7 @@ pub(super) fn received(context: &Context, request: &Request) -> Value {
         "stage": Stage::RequestReceived.name(),
         "requestURI": uri(request),
         "verb": info.verb,
-        "user": context.impersonator.as_ref().map_or(&context.user, |behind| &behind.user),
+        "user": context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user),
         "sourceIPs": context.source.map(|source| vec![source.to_string()]).unwrap_or_default(),
         "userAgent": agent(&context.user_agent),
         "requestReceivedTimestamp": at,
@@ -37,10 +37,10 @@ pub(super) fn received(context: &Context, request: &Request) -> Value {
 }
 
 /// Builds the event for a request and its outcome.
-pub(super) fn answered(
+pub(super) fn responded(
     context: &Context,
     request: &Request,
-    outcome: &Result<Answer, Status>,
+    outcome: &Result<ApiResponse, Status>,
     code: u16,
     stage: Stage,
 ) -> Value {
@@ -57,10 +57,10 @@ pub(super) fn answered(
         annotations.insert("trireme.dev/revision".to_owned(), json!(context.written().to_string()));
     }
     event["annotations"] = Value::Object(annotations);
-    if let Some(behind) = &context.impersonator {
+    if let Some(impersonator) = &context.impersonator {
         event["impersonatedUser"] = json!(context.user);
-        if !behind.constraint.is_empty() {
-            event["authenticationMetadata"] = json!({"impersonationConstraint": behind.constraint});
+        if !impersonator.constraint.is_empty() {
+            event["authenticationMetadata"] = json!({"impersonationConstraint": impersonator.constraint});
         }
     }
     if !context.info.is_resource {
@@ -84,15 +84,15 @@ pub(super) fn answered(
 
 /// Builds the event for a request whose client disconnected before the response. The wording is upstream's.
 pub(super) fn abandoned(context: &Context, request: &Request) -> Value {
-    let answer = Ok(Answer::written_elsewhere(200));
-    let mut event = answered(context, request, &answer, 200, Stage::ResponseComplete);
+    let response = Ok(ApiResponse::proxied(200));
+    let mut event = responded(context, request, &response, 200, Stage::ResponseComplete);
     let message = "Connection closed early";
     event["responseStatus"] = json!({"metadata": {}, "status": "Success", "message": message, "code": 200});
     event
 }
 
 fn agent(name: &str) -> String {
-    match name.char_indices().find(|(at, c)| at + c.len_utf8() > LONGEST_AGENT) {
+    match name.char_indices().find(|(at, c)| at + c.len_utf8() > MAX_USER_AGENT_LEN) {
         Some((end, _)) => format!("{}...TRUNCATED", &name[..end]),
         None => name.to_owned(),
     }
@@ -109,7 +109,7 @@ fn uri(request: &Request) -> String {
 fn object_ref(context: &Context) -> Value {
     let info = &context.info;
     let mut object = json!({"resource": info.resource, "apiVersion": info.version});
-    let body = context.brought();
+    let body = context.object_names();
     let either = |path: &str, body: String| if path.is_empty() { body } else { path.to_owned() };
     for (key, value) in [
         ("namespace", either(&info.namespace, body.namespace)),
@@ -127,20 +127,20 @@ fn object_ref(context: &Context) -> Value {
 }
 
 /// A Status without its kind. If the response is an object, only the code is recorded.
-fn response_status(outcome: &Result<Answer, Status>, code: u16) -> Value {
+fn response_status(outcome: &Result<ApiResponse, Status>, code: u16) -> Value {
     let status: &Status = match outcome {
         Err(status) => status,
-        Ok(Answer::Status(status)) => status,
+        Ok(ApiResponse::Status(status)) => status,
         Ok(_) => return json!({"metadata": {}, "code": code}),
     };
-    let mut told = serde_json::to_value(status).unwrap_or_default();
-    if let Some(fields) = told.as_object_mut() {
+    let mut reported = serde_json::to_value(status).unwrap_or_default();
+    if let Some(fields) = reported.as_object_mut() {
         fields.remove("kind");
         fields.remove("apiVersion");
         fields.insert("metadata".to_owned(), json!({}));
         fields.insert("code".to_owned(), json!(code));
     }
-    told
+    reported
 }
 
 /// The request body: the decoded object, the patch or the options.
@@ -157,19 +157,19 @@ fn request_object(context: &Context, request: &Request) -> Option<Value> {
 }
 
 /// The response object; `None` for a watch or a response that is not an object.
-fn response_object(outcome: &Result<Answer, Status>, omit_managers: bool) -> Option<Value> {
+fn response_object(outcome: &Result<ApiResponse, Status>, omit_managers: bool) -> Option<Value> {
     let mut object = match outcome {
         Err(status) => return serde_json::to_value(status).ok(),
-        Ok(Answer::Status(status)) => return serde_json::to_value(status).ok(),
-        Ok(Answer::Object(answer)) => answer.object.value(),
-        Ok(Answer::List(list)) => {
+        Ok(ApiResponse::Status(status)) => return serde_json::to_value(status).ok(),
+        Ok(ApiResponse::Object(response)) => response.object.value(),
+        Ok(ApiResponse::List(list)) => {
             let mut list = list.value();
             if omit_managers && let Some(items) = list.get_mut("items").and_then(Value::as_array_mut) {
                 items.iter_mut().for_each(without_managers);
             }
             return Some(list);
         }
-        Ok(Answer::Watch(_) | Answer::Raw(_)) => return None,
+        Ok(ApiResponse::Watch(_) | ApiResponse::Raw(_)) => return None,
     };
     if omit_managers {
         without_managers(&mut object);
@@ -186,44 +186,45 @@ fn without_managers(object: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::record::Terms;
+    use crate::contract::record::AuditSettings;
     use crate::contract::{RequestInfo, UserInfo};
     use crate::pipeline::audit::Policy;
-    use crate::pipeline::{ObjectAnswer, ObjectBody};
+    use crate::pipeline::{ObjectBody, ObjectResponse};
 
-    fn at(level: &str, omit: bool) -> Terms {
+    fn at(level: &str, omit: bool) -> AuditSettings {
         let text = format!(
             "apiVersion: audit.k8s.io/v1\nkind: Policy\nomitManagedFields: {omit}\nrules: [{{level: {level}}}]\n"
         );
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
-        Policy::load(file.path()).unwrap().terms(None, &RequestInfo::default())
+        Policy::load(file.path()).unwrap().settings(None, &RequestInfo::default())
     }
 
-    fn event(terms: Terms, stage: Stage) -> Value {
+    fn event(settings: AuditSettings, stage: Stage) -> Value {
         let info = RequestInfo::parse("POST", "/api/v1/namespaces/a/configmaps", false, None);
         let mut context = Context::new(info.clone(), UserInfo::new("alice", &[]));
-        context.audit = terms;
+        context.audit = settings;
         let managed = |name: &str| json!({"metadata": {"name": name, "managedFields": [{"manager": "m"}]}});
-        context.brings(&managed("sent"));
-        let answer = ObjectAnswer { code: 201, kind: None, object: ObjectBody::Value(managed("made")) };
+        context.record_object(&managed("sent"));
+        let response = ObjectResponse { code: 201, kind: None, object: ObjectBody::Value(managed("made")) };
         let request = Request { info, ..Request::default() };
-        answered(&context, &request, &Ok(Answer::Object(answer)), 201, stage)
+        responded(&context, &request, &Ok(ApiResponse::Object(response)), 201, stage)
     }
 
     #[test]
-    fn each_level_tells_more() {
-        let (sent, made) = ("/requestObject/metadata/name", "/responseObject/metadata/name");
-        for (level, told) in [("Metadata", [false; 2]), ("Request", [true, false]), ("RequestResponse", [true; 2])] {
+    fn each_level_records_more() {
+        let (sent, created) = ("/requestObject/metadata/name", "/responseObject/metadata/name");
+        for (level, reported) in [("Metadata", [false; 2]), ("Request", [true, false]), ("RequestResponse", [true; 2])]
+        {
             let event = event(at(level, false), Stage::ResponseComplete);
-            assert_eq!([sent, made].map(|path| event.pointer(path).is_some()), told, "{event}");
+            assert_eq!([sent, created].map(|path| event.pointer(path).is_some()), reported, "{event}");
             assert_eq!((&event["level"], &event["responseStatus"]["code"]), (&json!(level), &json!(201)));
             assert_eq!(event["objectRef"]["name"], "sent");
         }
     }
 
     #[test]
-    fn managers_can_be_left_out() {
+    fn managed_fields_can_be_omitted() {
         let managers = ["/requestObject/metadata/managedFields", "/responseObject/metadata/managedFields"];
         for omit in [false, true] {
             let event = event(at("RequestResponse", omit), Stage::ResponseComplete);
@@ -232,18 +233,18 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_told_whole() {
+    fn records_the_full_error_status() {
         let context = Context::new(RequestInfo::default(), UserInfo::default());
-        let refusal = Err(Status::bad_request("no"));
-        let event = answered(&context, &Request::default(), &refusal, 400, Stage::ResponseComplete);
+        let rejection = Err(Status::bad_request("no"));
+        let event = responded(&context, &Request::default(), &rejection, 400, Stage::ResponseComplete);
         let status = json!({"metadata": {}, "status": "Failure", "message": "no", "reason": "BadRequest", "code": 400});
         assert_eq!(event["responseStatus"], status);
     }
 
     #[test]
-    fn long_names_of_clients_are_cut() {
-        let cut = agent(&"ä".repeat(LONGEST_AGENT));
-        assert_eq!(cut, format!("{}...TRUNCATED", "ä".repeat(LONGEST_AGENT / 2)));
+    fn truncates_long_user_agents() {
+        let cut = agent(&"ä".repeat(MAX_USER_AGENT_LEN));
+        assert_eq!(cut, format!("{}...TRUNCATED", "ä".repeat(MAX_USER_AGENT_LEN / 2)));
         assert_eq!(agent("kubectl"), "kubectl");
     }
 }

@@ -41,7 +41,7 @@ impl Log {
                 let written = self.write(&lines, Timestamp::now());
                 (self, written)
             };
-            let (kept, written) = match tokio::task::spawn_blocking(write).await {
+            let (retained, written) = match tokio::task::spawn_blocking(write).await {
                 Ok(done) => done,
                 // Propagate the panic: the server must not continue without its audit log.
                 Err(ended) => match ended.try_into_panic() {
@@ -49,7 +49,7 @@ impl Log {
                     Err(_) => return,
                 },
             };
-            self = kept;
+            self = retained;
             if let Err(error) = &written {
                 lost(Destination::Log, count);
                 tracing::error!(%error, "failed to write audit events");
@@ -98,13 +98,13 @@ fn begin(path: &Path) -> io::Result<File> {
 
 /// Renames the file to a backup, and starts a new one.
 fn rotate(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<File> {
-    let (before, behind) = around(path);
-    let beside = |at| path.with_file_name(format!("{before}{}{behind}", stamp(at)));
+    let (before, suffix) = backup_affixes(path);
+    let backup_path = |at| path.with_file_name(format!("{before}{}{suffix}", stamp(at)));
     let mut at = now;
-    while beside(at).try_exists()? {
+    while backup_path(at).try_exists()? {
         at += SignedDuration::from_millis(1);
     }
-    fs::rename(path, beside(at))?;
+    fs::rename(path, backup_path(at))?;
     let new = begin(path)?;
     if let Err(error) = clean(path, rotation, now) {
         tracing::warn!(%error, "failed to remove rotated audit logs");
@@ -114,14 +114,14 @@ fn rotate(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<File> {
 
 /// Removes the backups that exceed the age or count limit.
 fn clean(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<()> {
-    let (before, behind) = around(path);
+    let (before, suffix) = backup_affixes(path);
     let length = stamp(now).len();
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut full: Vec<(String, PathBuf)> = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let time = name.strip_prefix(before.as_str()).and_then(|rest| rest.strip_suffix(behind.as_str()));
+        let time = name.strip_prefix(before.as_str()).and_then(|rest| rest.strip_suffix(suffix.as_str()));
         let is_time = |time: &&str| {
             time.len() == length && time.chars().all(|c| c.is_ascii_digit() || matches!(c, '-' | 'T' | '.'))
         };
@@ -140,11 +140,11 @@ fn clean(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<()> {
 }
 
 /// The prefix and suffix around the timestamp in a backup's name.
-fn around(path: &Path) -> (String, String) {
+fn backup_affixes(path: &Path) -> (String, String) {
     let text = |part: Option<&std::ffi::OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
     let extension = text(path.extension());
-    let behind = if extension.is_empty() { extension } else { format!(".{extension}") };
-    (format!("{}-", text(path.file_stem())), behind)
+    let suffix = if extension.is_empty() { extension } else { format!(".{extension}") };
+    (format!("{}-", text(path.file_stem())), suffix)
 }
 
 /// Formats a timestamp for a file name, to the millisecond.
@@ -156,15 +156,15 @@ fn stamp(now: Timestamp) -> String {
 mod tests {
     use super::*;
 
-    fn names(folder: &Path) -> Vec<String> {
-        let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    fn names(directory: &Path) -> Vec<String> {
+        let names = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let mut names: Vec<String> = names.collect();
         names.sort();
         names
     }
 
     #[test]
-    fn full_files_are_put_beside_and_the_oldest_go() {
+    fn rotates_full_files_and_removes_the_oldest() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit.log");
         fs::write(dir.path().join("audit-of-mine.log"), "").unwrap();

@@ -1,7 +1,7 @@
 //! Auditing: records requests as the [`Policy`] specifies.
 //!
 //! Most requests have one event, when the response is complete. A long-running one, such as a watch or an exec, has one
-//! when the response starts and one when its [`Ending`] is dropped.
+//! when the response starts and one when its [`AuditGuard`] is dropped.
 
 mod backend;
 mod event;
@@ -24,22 +24,22 @@ use trireme_service::tasks::{OnPanic, Tasks};
 pub(crate) use policy::Policy;
 
 use self::log::Log;
-use super::Answer;
-use super::limit::is_long;
+use super::ApiResponse;
+use super::limit::is_long_running;
 use super::stages::PANICKED;
 use crate::config::AuditArgs;
-use crate::contract::record::{Ending, Stage, Terms};
+use crate::contract::record::{AuditGuard, AuditSettings, Stage};
 use crate::contract::{Context, Request, RequestInfo, UserInfo};
 use crate::error::Error;
 use crate::webhooks::{Clients, Remote};
 use backend::{Backend, Destination};
 
 /// The minimum time that a response waits for its event, even after the deadline.
-const LATE: Duration = Duration::from_secs(1);
+const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// The audit policy and backends.
 pub(crate) struct Audit {
-    outlets: Arc<[Backend]>,
+    backends: Arc<[Backend]>,
     policy: Policy,
 }
 
@@ -47,9 +47,9 @@ pub(crate) struct Audit {
 pub(super) struct Record {
     event: Value,
     /// Whether an event is recorded now, and whether one is recorded when the response ends.
-    told: bool,
-    ends: bool,
-    outlets: Arc<[Backend]>,
+    records_now: bool,
+    records_end: bool,
+    backends: Arc<[Backend]>,
     /// When the response stops waiting for the event.
     until: Instant,
     /// Stays open until the event is recorded.
@@ -68,31 +68,31 @@ impl Audit {
         end: &CancellationToken,
     ) -> Result<Option<Self>, Error> {
         let policy = args.audit_policy_file.as_deref().map(Policy::load).transpose()?.unwrap_or_default();
-        let mut outlets = Vec::new();
+        let mut backends = Vec::new();
         if let Some(path) = &args.audit_log_path {
-            let manner = args.log().map_err(Error::Flag)?;
+            let options = args.log().map_err(Error::Flag)?;
             let log = Log::open(path, args.rotation()).map_err(|source| Error::Read { path: path.clone(), source })?;
-            let (outlet, queue) = Backend::new(Destination::Log, &manner, end.clone());
+            let (backend, queue) = Backend::new(Destination::Log, &options, end.clone());
             tasks.spawn("audit log", OnPanic::Shutdown, log.run(queue));
-            outlets.push(outlet);
+            backends.push(backend);
         }
         if let Some(path) = &args.audit_webhook_config_file {
-            let manner = args.webhook().map_err(Error::Flag)?;
+            let options = args.webhook().map_err(Error::Flag)?;
             let remote = Remote::load(clients, path);
-            let remote = remote.map_err(|why| Error::Flag(format!("initializing audit webhook: {why}")))?;
-            let (outlet, queue) = Backend::new(Destination::Webhook, &manner, end.clone());
+            let remote = remote.map_err(|reason| Error::Flag(format!("initializing audit webhook: {reason}")))?;
+            let (backend, queue) = Backend::new(Destination::Webhook, &options, end.clone());
             let sending = webhook::run(remote, args.audit_webhook_initial_backoff, queue);
             tasks.spawn("audit webhook", OnPanic::Shutdown, sending);
-            outlets.push(outlet);
+            backends.push(backend);
         }
-        Ok((!outlets.is_empty()).then(|| Self { outlets: outlets.into(), policy }))
+        Ok((!backends.is_empty()).then(|| Self { backends: backends.into(), policy }))
     }
 
     /// Returns how a request is audited. `user` is `None` if authentication failed.
-    pub(super) fn terms(&self, user: Option<&UserInfo>, info: &RequestInfo) -> Terms {
-        let terms = self.policy.terms(user, info);
-        metrics::counter!("apiserver_audit_level_total", "level" => terms.level.name()).increment(1);
-        terms
+    pub(super) fn settings(&self, user: Option<&UserInfo>, info: &RequestInfo) -> AuditSettings {
+        let settings = self.policy.settings(user, info);
+        metrics::counter!("apiserver_audit_level_total", "level" => settings.level.name()).increment(1);
+        settings
     }
 
     /// Records that a request was received. Returns whether it may proceed.
@@ -100,71 +100,71 @@ impl Audit {
         if !context.audit.records(Stage::RequestReceived) || !context.user.is_known() {
             return true;
         }
-        send(&self.outlets, &event::received(context, request), context.deadline).await
+        send(&self.backends, &event::received(context, request), context.deadline).await
     }
 
     /// Returns a guard that records the request if its client disconnects before the response. The request may still
     /// take effect.
-    pub(super) fn abandoned(&self, context: &Context, request: &Request) -> Option<Ending> {
-        let is_told = context.audit.records(Stage::ResponseComplete);
-        is_told.then(|| ending(event::abandoned(context, request), self.outlets.clone()))
+    pub(super) fn abandoned(&self, context: &Context, request: &Request) -> Option<AuditGuard> {
+        let is_recorded = context.audit.records(Stage::ResponseComplete);
+        is_recorded.then(|| ending(event::abandoned(context, request), self.backends.clone()))
     }
 
     /// Returns the audit record of a response, if there is one.
-    pub(super) fn answered(
+    pub(super) fn responded(
         &self,
         context: &Context,
         request: &Request,
-        outcome: &Result<Answer, Status>,
+        outcome: &Result<ApiResponse, Status>,
         code: u16,
         span: tracing::Span,
     ) -> Option<Record> {
-        let terms = context.audit;
+        let settings = context.audit;
         // A rejection before the user is known is recorded once, at the same stage as upstream.
         let is_known = context.user.is_known();
         let stage = match outcome {
             Err(status) if status.message == PANICKED => Stage::Panic,
-            _ if !is_known || is_long(&context.info) => Stage::ResponseStarted,
+            _ if !is_known || is_long_running(&context.info) => Stage::ResponseStarted,
             _ => Stage::ResponseComplete,
         };
-        let ends = is_known && stage == Stage::ResponseStarted && terms.records(Stage::ResponseComplete);
-        let told = terms.records(stage);
-        if !ends && !told {
+        let records_end = is_known && stage == Stage::ResponseStarted && settings.records(Stage::ResponseComplete);
+        let records_now = settings.records(stage);
+        if !records_end && !records_now {
             return None;
         }
-        let event = event::answered(context, request, outcome, code, stage);
-        let until = context.deadline.max(Instant::now() + LATE);
-        Some(Record { event, told, ends, outlets: self.outlets.clone(), until, span })
+        let event = event::responded(context, request, outcome, code, stage);
+        let until = context.deadline.max(Instant::now() + MIN_WAIT);
+        Some(Record { event, records_now, records_end, backends: self.backends.clone(), until, span })
     }
 }
 
 /// Records a response. If its end is a separate stage, the returned guard records that.
-pub(super) async fn store(record: Option<Record>) -> Option<Ending> {
-    let Record { event, told, ends, outlets, until, span: _span } = record?;
+pub(super) async fn store(record: Option<Record>) -> Option<AuditGuard> {
+    let Record { event, records_now, records_end, backends, until, span: _span } = record?;
     // Create the guard before waiting, so that a disconnect in the meantime still records the end.
-    let ending = ends.then(|| ending(event.clone(), outlets.clone()));
-    if told {
+    let ending = records_end.then(|| ending(event.clone(), backends.clone()));
+    if records_now {
         // It is too late to reject the request.
-        send(&outlets, &event, until).await;
+        send(&backends, &event, until).await;
     }
     ending
 }
 
 /// Sends an event to all backends concurrently, so that a disconnect while waiting for one does not keep it from the
 /// others. Returns whether the request may proceed.
-async fn send(outlets: &[Backend], event: &Value, until: Instant) -> bool {
+async fn send(backends: &[Backend], event: &Value, until: Instant) -> bool {
     metrics::counter!("apiserver_audit_event_total").increment(1);
-    let taken: Vec<_> = outlets.iter().map(|outlet| outlet.take(event, until)).collect();
+    let taken: Vec<_> = backends.iter().map(|backend| backend.take(event, until)).collect();
     join_all(taken).await.into_iter().all(|goes_on| goes_on)
 }
 
 /// Returns a guard that records the event as the end of the response when it is dropped.
-fn ending(mut event: Value, outlets: Arc<[Backend]>) -> Ending {
-    Ending::new(move || {
+fn ending(mut event: Value, backends: Arc<[Backend]>) -> AuditGuard {
+    AuditGuard::new(move || {
         event["stage"] = json!(Stage::ResponseComplete.name());
         event["stageTimestamp"] = json!(time::format_micro(jiff::Timestamp::now()));
         metrics::counter!("apiserver_audit_event_total").increment(1);
-        outlets.iter().for_each(|outlet| outlet.leave(&event));
+        backends.iter().for_each(|backend| backend.leave(&event));
     })
 }
 

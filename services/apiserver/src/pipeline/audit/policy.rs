@@ -10,7 +10,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::{meta, names};
 
 use crate::auth::rbac::matches_url;
-use crate::contract::record::{Level, Stage, Terms};
+use crate::contract::record::{AuditSettings, Level, Stage};
 use crate::contract::{RequestInfo, UserInfo};
 use crate::error::Error;
 
@@ -34,7 +34,7 @@ const RESOURCE_FIELDS: [&str; 3] = ["group", "resources", "resourceNames"];
 /// The audit rules. The first rule that matches a request applies.
 #[derive(Debug, Clone)]
 pub(crate) struct Policy {
-    rules: Vec<(Rule, Terms)>,
+    rules: Vec<(Rule, AuditSettings)>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -74,7 +74,7 @@ impl Default for Policy {
     /// Records all requests at the Metadata level, at response time.
     fn default() -> Self {
         let received = Stage::RequestReceived.name().to_owned();
-        Self { rules: vec![(Rule::default(), Terms::new(Level::Metadata, false, &[&[received]]))] }
+        Self { rules: vec![(Rule::default(), AuditSettings::new(Level::Metadata, false, &[&[received]]))] }
     }
 }
 
@@ -82,7 +82,7 @@ impl Policy {
     /// Reads the file.
     pub(crate) fn load(path: &FilePath) -> Result<Self, Error> {
         let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-        Self::parse(&text).map_err(|why| Error::File { path: path.to_owned(), why })
+        Self::parse(&text).map_err(|reason| Error::File { path: path.to_owned(), reason })
     }
 
     fn parse(text: &[u8]) -> Result<Self, String> {
@@ -105,26 +105,26 @@ impl Policy {
             return Err("loaded illegal policy with 0 rules".to_owned());
         }
         let Written { rules, omit_stages, omit_managed_fields } = written;
-        let terms = |rule: Rule| {
+        let settings = |rule: Rule| {
             let level = Level::ALL.into_iter().find(|level| level.name() == rule.level).unwrap_or_default();
             let omit_managers = rule.omit_managed_fields.unwrap_or(omit_managed_fields);
-            let terms = Terms::new(level, omit_managers, &[&omit_stages, &rule.omit_stages]);
-            (rule, terms)
+            let settings = AuditSettings::new(level, omit_managers, &[&omit_stages, &rule.omit_stages]);
+            (rule, settings)
         };
-        Ok(Self { rules: rules.into_iter().map(terms).collect() })
+        Ok(Self { rules: rules.into_iter().map(settings).collect() })
     }
 
     /// Returns how a request is audited: not at all if no rule matches. `user` is `None` if authentication failed.
-    pub(crate) fn terms(&self, user: Option<&UserInfo>, info: &RequestInfo) -> Terms {
-        let fits = self.rules.iter().find(|(rule, _)| rule.fits(user, info));
-        fits.map(|(_, terms)| *terms).unwrap_or_default()
+    pub(crate) fn settings(&self, user: Option<&UserInfo>, info: &RequestInfo) -> AuditSettings {
+        let fits = self.rules.iter().find(|(rule, _)| rule.matches(user, info));
+        fits.map(|(_, settings)| *settings).unwrap_or_default()
     }
 }
 
 // === impl Rule ===
 
 impl Rule {
-    fn fits(&self, user: Option<&UserInfo>, info: &RequestInfo) -> bool {
+    fn matches(&self, user: Option<&UserInfo>, info: &RequestInfo) -> bool {
         let has = |list: &[String], value: &str| list.iter().any(|known| known == value);
         let by_name = || user.is_some_and(|user| has(&self.users, &user.name));
         let by_group = || user.is_some_and(|user| user.groups.iter().any(|group| has(&self.user_groups, group)));
@@ -169,14 +169,14 @@ impl Resources {
 /// Returns the unknown fields in a policy.
 fn unknown(document: &Value) -> Vec<String> {
     let mut found = Vec::new();
-    let mut look = |value: &Value, known: &[&str]| {
+    let mut check = |value: &Value, known: &[&str]| {
         let keys = value.as_object().into_iter().flat_map(|fields| fields.keys());
         found.extend(keys.filter(|key| !known.contains(&key.as_str())).cloned());
     };
-    look(document, &FIELDS);
+    check(document, &FIELDS);
     for rule in document["rules"].as_array().into_iter().flatten() {
-        look(rule, &RULE_FIELDS);
-        rule["resources"].as_array().into_iter().flatten().for_each(|resources| look(resources, &RESOURCE_FIELDS));
+        check(rule, &RULE_FIELDS);
+        rule["resources"].as_array().into_iter().flatten().for_each(|resources| check(resources, &RESOURCE_FIELDS));
     }
     found
 }
@@ -197,8 +197,8 @@ fn check(policy: &Written) -> ErrorList {
         check_stages(&rule.omit_stages, &at.child("omitStages"), &mut errors);
         let resources = !rule.resources.is_empty() || !rule.namespaces.is_empty();
         if resources && !rule.paths.is_empty() {
-            let why = "rules cannot apply to both regular resources and non-resource URLs";
-            errors.push(field::invalid(&at.child("nonResourceURLs"), &rule.paths, why));
+            let reason = "rules cannot apply to both regular resources and non-resource URLs";
+            errors.push(field::invalid(&at.child("nonResourceURLs"), &rule.paths, reason));
         }
     }
     errors
@@ -214,12 +214,12 @@ fn check_stages(stages: &[String], path: &Path, errors: &mut ErrorList) {
 fn check_paths(paths: &[String], at: &Path, errors: &mut ErrorList) {
     for (index, path) in paths.iter().enumerate().filter(|(_, path)| *path != "*") {
         if !path.starts_with('/') {
-            let why = "non-resource URL rules must begin with a '/' character";
-            errors.push(field::invalid(&at.index(index), path, why));
+            let reason = "non-resource URL rules must begin with a '/' character";
+            errors.push(field::invalid(&at.index(index), path, reason));
         }
         if path.strip_suffix('*').unwrap_or(path).contains('*') {
-            let why = "non-resource URL wildcards '*' must be the final character of the rule";
-            errors.push(field::invalid(&at.index(index), path, why));
+            let reason = "non-resource URL wildcards '*' must be the final character of the rule";
+            errors.push(field::invalid(&at.index(index), path, reason));
         }
     }
 }
@@ -231,8 +231,8 @@ fn check_resources(all: &[Resources], at: &Path, errors: &mut ErrorList) {
             errors.push(field::invalid(&at.child("group"), group, wrong.join(",")));
         }
         if !resource_names.is_empty() && resources.is_empty() {
-            let why = "using resourceNames requires at least one resource";
-            errors.push(field::invalid(&at.child("resourceNames"), resource_names, why));
+            let reason = "using resourceNames requires at least one resource";
+            errors.push(field::invalid(&at.child("resourceNames"), resource_names, reason));
         }
     }
 }
@@ -245,21 +245,21 @@ mod tests {
         Policy::parse(format!("apiVersion: {VERSION}\nkind: {KIND}\n{rest}").as_bytes())
     }
 
-    fn asked(method: &str, path: &str) -> RequestInfo {
+    fn request_info(method: &str, path: &str) -> RequestInfo {
         RequestInfo::parse(method, path, false, None)
     }
 
     /// Based on upstream's `TestChecker`.
     #[test]
-    fn a_rule_fits_as_upstreams_do() {
+    fn rules_match_like_upstream() {
         let tim = UserInfo::new("tim@k8s.io", &["humans", "developers"]);
-        let named = asked("GET", "/api/v1/namespaces/default/pods/busybox");
-        let attach = asked("GET", "/api/v1/namespaces/default/pods/busybox/attach");
-        let scoped = asked("GET", "/apis/rbac.authorization.k8s.io/v1/clusterroles/edit");
-        let outside = asked("GET", "/logs/kubelet.log");
+        let named = request_info("GET", "/api/v1/namespaces/default/pods/busybox");
+        let attach = request_info("GET", "/api/v1/namespaces/default/pods/busybox/attach");
+        let scoped = request_info("GET", "/apis/rbac.authorization.k8s.io/v1/clusterroles/edit");
+        let outside = request_info("GET", "/logs/kubelet.log");
         let fits = |rule: &str, info: &RequestInfo| {
             let policy = policy(&format!("rules: [{{level: Metadata, {rule}}}]")).unwrap();
-            policy.terms(Some(&tim), info).level == Level::Metadata
+            policy.settings(Some(&tim), info).level == Level::Metadata
         };
         for (rule, [on_named, on_attach, on_scoped, on_outside]) in [
             ("", [true; 4]),
@@ -288,30 +288,30 @@ mod tests {
                 assert_eq!(fits(rule, info), wanted, "{rule:?} on {info}");
             }
         }
-        let nobody = policy("rules: [{level: Metadata, users: [tim@k8s.io]}, {level: Request}]").unwrap();
-        assert_eq!(nobody.terms(None, &named).level, Level::Request);
+        let anonymous = policy("rules: [{level: Metadata, users: [tim@k8s.io]}, {level: Request}]").unwrap();
+        assert_eq!(anonymous.settings(None, &named).level, Level::Request);
     }
 
     #[test]
-    fn the_first_rule_that_fits_counts_and_none_is_none() {
+    fn first_matching_rule_wins_and_default_is_none() {
         let policy = policy(
             "omitStages: [RequestReceived]\nomitManagedFields: true\nrules:\n\
              - {level: RequestResponse, verbs: [create], omitStages: [Panic], omitManagedFields: false}\n\
              - {level: Metadata, verbs: [create, get]}\n",
         )
         .unwrap();
-        let create = policy.terms(None, &asked("POST", "/api/v1/nodes"));
+        let create = policy.settings(None, &request_info("POST", "/api/v1/nodes"));
         assert_eq!((create.level, create.omit_managers), (Level::RequestResponse, false));
-        let stages = |terms: Terms| Stage::ALL.map(|stage| terms.records(stage));
+        let stages = |settings: AuditSettings| Stage::ALL.map(|stage| settings.records(stage));
         assert_eq!(stages(create), [false, true, true, false]);
-        let get = policy.terms(None, &asked("GET", "/api/v1/nodes/n"));
+        let get = policy.settings(None, &request_info("GET", "/api/v1/nodes/n"));
         assert_eq!((get.level, get.omit_managers, stages(get)), (Level::Metadata, true, [false, true, true, true]));
-        assert_eq!(stages(policy.terms(None, &asked("DELETE", "/api/v1/nodes/n"))), [false; 4]);
+        assert_eq!(stages(policy.settings(None, &request_info("DELETE", "/api/v1/nodes/n"))), [false; 4]);
     }
 
     #[test]
-    fn what_is_wrong_is_told_in_upstreams_words() {
-        for (rest, why) in [
+    fn errors_match_upstream() {
+        for (rest, reason) in [
             ("", "loaded illegal policy with 0 rules"),
             ("rules: [{}]", "rules[0].level: Required value"),
             ("rules: [{level: Full}]", "rules[0].level: Unsupported value: \"Full\": supported values: \"None\""),
@@ -326,15 +326,15 @@ mod tests {
             ("rules: [{level: None, resources: [{group: a/v1}]}]", "rules[0].resources.group: Invalid value: \"a/v1\""),
             ("rules: [{level: None, resources: [{resourceNames: [a]}]}]", "requires at least one resource"),
         ] {
-            let refused = policy(rest).unwrap_err();
-            assert!(refused.contains(why), "{rest}: {refused}");
+            let rejected = policy(rest).unwrap_err();
+            assert!(rejected.contains(reason), "{rest}: {rejected}");
         }
         let other = Policy::parse(b"apiVersion: audit.k8s.io/v1beta1\nkind: Policy\n").unwrap_err();
         assert!(other.contains("audit.k8s.io/v1beta1"), "{other}");
     }
 
     #[test]
-    fn fields_that_nobody_knows_are_found() {
+    fn finds_unknown_fields() {
         let document = serde_json::json!({
             "kind": KIND, "rules": [{"level": "None", "user": ["a"], "resources": [{"names": []}]}],
         });

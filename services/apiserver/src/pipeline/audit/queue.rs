@@ -13,7 +13,7 @@ use crate::rate_limit::TokenBucket;
 pub(super) struct Queue {
     pub(super) items: mpsc::Receiver<Item>,
     /// The maximum batch size.
-    pub(super) most: usize,
+    pub(super) max_batch: usize,
     /// How long to wait for a batch to fill. With `None`, whatever is queued forms a batch.
     pub(super) wait: Option<Duration>,
     /// Each batch takes one token.
@@ -42,10 +42,10 @@ impl Queue {
 
     /// Returns whether more events may follow.
     async fn fill(&mut self, batch: &mut Vec<Item>) -> bool {
-        let Some(wait) = self.wait else { return self.receive(batch, self.most).await > 0 };
+        let Some(wait) = self.wait else { return self.receive(batch, self.max_batch).await > 0 };
         let until = Instant::now() + wait;
-        while batch.len() < self.most {
-            let room = self.most - batch.len();
+        while batch.len() < self.max_batch {
+            let room = self.max_batch - batch.len();
             match timeout_at(until, self.receive(batch, room)).await {
                 Ok(0) => return false,
                 Ok(_) => {}

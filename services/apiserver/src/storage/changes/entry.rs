@@ -12,7 +12,7 @@ use trireme_proto::mvccpb::{Event, KeyValue};
 use super::redact::redact;
 use crate::cache::Cache;
 use crate::storage::codec::{self, Codec};
-use crate::storage::encryption::SEALED;
+use crate::storage::encryption::ENCRYPTED_PREFIX;
 use crate::storage::parts::Parts;
 use crate::storage::{Encryption, follow, keys};
 
@@ -52,7 +52,7 @@ enum Action {
 pub(crate) struct Decoder<'a> {
     pub(crate) root: &'a str,
     pub(crate) cache: &'a Cache,
-    pub(crate) sealing: &'a Encryption,
+    pub(crate) encryption: &'a Encryption,
 }
 
 /// What a key refers to.
@@ -100,7 +100,7 @@ impl Decoder<'_> {
         let latest = if action == Action::Deleted { &before } else { &after };
         let (uid, object) = latest.as_ref().and_then(|json| unmanaged(json, version.mod_revision)).unzip();
         let mut object = object.filter(|_| action != Action::Deleted);
-        if resource == "secrets" || version.value.starts_with(SEALED) {
+        if resource == "secrets" || version.value.starts_with(ENCRYPTED_PREFIX) {
             let before = before.as_deref().map(parse);
             object = object.map(|json| redact(&parse(&json), before.as_ref()).to_string().into());
         }
@@ -136,8 +136,8 @@ impl Decoder<'_> {
     /// A stored value, decrypted and as JSON.
     async fn json(&self, target: &Target<'_>, version: Option<&KeyValue>) -> Option<Bytes> {
         let version = version?;
-        self.sealing.learn(std::iter::once(&version.value)).await;
-        let value = self.sealing.open(&target.resource, target.key, &version.value).ok()?.value;
+        self.encryption.fetch_key(std::iter::once(&version.value)).await;
+        let value = self.encryption.decrypt(&target.resource, target.key, &version.value).ok()?.value;
         if !value.starts_with(protobuf::MAGIC) {
             return Some(value);
         }

@@ -12,16 +12,16 @@ use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::{BlockCipher, BlockDecryptMut, BlockEncryptMut, KeyInit, KeyIvInit as _};
 use aes::{Aes128, Aes192, Aes256};
 use crypto_secretbox::XSalsa20Poly1305;
-use crypto_secretbox::aead::Aead as _;
+use crypto_secretbox::aead::Aead;
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 /// A cipher with its key.
 pub(super) trait Cipher: Send + Sync {
     /// Encrypts a value for its store key.
-    fn seal(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>>;
+    fn encrypt(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>>;
 
     /// Decrypts a value. Returns `None` if it is corrupt or was encrypted with another key.
-    fn open(&self, store_key: &str, sealed: &[u8]) -> Option<Vec<u8>>;
+    fn decrypt(&self, store_key: &str, encrypted: &[u8]) -> Option<Vec<u8>>;
 }
 
 /// A cipher that a configuration can name.
@@ -65,15 +65,15 @@ impl Algorithm {
 }
 
 impl Cipher for LessSafeKey {
-    fn seal(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>> {
+    fn encrypt(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>> {
         let nonce: [u8; NONCE_LEN] = rand::random();
         let mut text = value.to_vec();
         self.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(store_key), &mut text).ok()?;
         Some([&nonce[..], &text].concat())
     }
 
-    fn open(&self, store_key: &str, sealed: &[u8]) -> Option<Vec<u8>> {
-        let (nonce, text) = sealed.split_first_chunk()?;
+    fn decrypt(&self, store_key: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, text) = encrypted.split_first_chunk()?;
         let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), text.to_vec());
         let length = self.open_in_place(nonce, Aad::from(store_key), &mut text).ok()?.len();
         text.truncate(length);
@@ -82,27 +82,27 @@ impl Cipher for LessSafeKey {
 }
 
 impl<C: BlockCipher + BlockEncryptMut + BlockDecryptMut + KeyInit + Send + Sync> Cipher for Cbc<C> {
-    fn seal(&self, _: &str, value: &[u8]) -> Option<Vec<u8>> {
+    fn encrypt(&self, _: &str, value: &[u8]) -> Option<Vec<u8>> {
         let iv: [u8; 16] = rand::random();
         let text = cbc::Encryptor::<C>::new_from_slices(&self.0, &iv).ok()?.encrypt_padded_vec_mut::<Pkcs7>(value);
         Some([&iv[..], &text].concat())
     }
 
-    fn open(&self, _: &str, sealed: &[u8]) -> Option<Vec<u8>> {
-        let (iv, text) = sealed.split_first_chunk::<16>()?;
+    fn decrypt(&self, _: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (iv, text) = encrypted.split_first_chunk::<16>()?;
         cbc::Decryptor::<C>::new_from_slices(&self.0, iv).ok()?.decrypt_padded_vec_mut::<Pkcs7>(text).ok()
     }
 }
 
 impl Cipher for XSalsa20Poly1305 {
-    fn seal(&self, _: &str, value: &[u8]) -> Option<Vec<u8>> {
+    fn encrypt(&self, _: &str, value: &[u8]) -> Option<Vec<u8>> {
         let nonce: [u8; 24] = rand::random();
-        Some([&nonce[..], &self.encrypt(&nonce.into(), value).ok()?].concat())
+        Some([&nonce[..], &Aead::encrypt(self, &nonce.into(), value).ok()?].concat())
     }
 
-    fn open(&self, _: &str, sealed: &[u8]) -> Option<Vec<u8>> {
-        let (nonce, text) = sealed.split_first_chunk::<24>()?;
-        self.decrypt(nonce.into(), text).ok()
+    fn decrypt(&self, _: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, text) = encrypted.split_first_chunk::<24>()?;
+        Aead::decrypt(self, nonce.into(), text).ok()
     }
 }
 
@@ -111,35 +111,35 @@ mod tests {
     use super::*;
 
     /// Decrypts a value that was encrypted with a key of ones and a nonce of twos.
-    fn open(algorithm: Algorithm, key: usize, nonce: usize, text: &str) -> Vec<u8> {
-        let sealed = [vec![2; nonce], hex::decode(text).unwrap()].concat();
-        algorithm.with_key(&vec![1; key]).unwrap().open("/k", &sealed).unwrap()
+    fn decrypt(algorithm: Algorithm, key: usize, nonce: usize, text: &str) -> Vec<u8> {
+        let encrypted = [vec![2; nonce], hex::decode(text).unwrap()].concat();
+        algorithm.with_key(&vec![1; key]).unwrap().decrypt("/k", &encrypted).unwrap()
     }
 
     /// Generated with `openssl enc -aes-128-cbc -K 0101… -iv 0202…` and similar commands.
     #[test]
-    fn aescbc_opens_what_openssl_sealed() {
-        assert_eq!(open(Algorithm::AesCbc, 16, 16, "d7cd3b7eef98cbade483918bf2bc79f1"), b"{}");
-        assert_eq!(open(Algorithm::AesCbc, 24, 16, "d2f57548d42c40a1fbef3354bc1d5192"), b"{}");
-        assert_eq!(open(Algorithm::AesCbc, 32, 16, "8da0eac1f2334f91b18dca674fa95c26"), b"{}");
+    fn aescbc_decrypts_openssl_output() {
+        assert_eq!(decrypt(Algorithm::AesCbc, 16, 16, "d7cd3b7eef98cbade483918bf2bc79f1"), b"{}");
+        assert_eq!(decrypt(Algorithm::AesCbc, 24, 16, "d2f57548d42c40a1fbef3354bc1d5192"), b"{}");
+        assert_eq!(decrypt(Algorithm::AesCbc, 32, 16, "8da0eac1f2334f91b18dca674fa95c26"), b"{}");
     }
 
     /// The vector of `TestSecretBox` in Go's `nacl/secretbox`, which upstream uses.
     #[test]
-    fn secretbox_opens_what_nacl_sealed() {
+    fn secretbox_decrypts_nacl_output() {
         let text = "8442bc313f4626f1359e3b50122b6ce6fe66ddfe7d39d14e637eb4fd5b45beadab55198df6ab5368\
                     439792a23c87db70acb6156dc5ef957ac04f6276cf6093b84be77ff0849cc33e34b7254d5a8f65ad";
-        assert_eq!(open(Algorithm::Secretbox, 32, 24, text), [3; 64]);
+        assert_eq!(decrypt(Algorithm::Secretbox, 32, 24, text), [3; 64]);
     }
 
     #[test]
-    fn a_value_is_never_sealed_alike_and_opens_only_whole() {
+    fn encryption_is_randomized_and_detects_corruption() {
         for algorithm in [Algorithm::AesGcm, Algorithm::AesCbc, Algorithm::Secretbox] {
             let cipher = algorithm.with_key(&[1; 32]).unwrap();
-            let sealed = cipher.seal("/k", b"{}").unwrap();
-            assert_ne!(sealed, cipher.seal("/k", b"{}").unwrap());
-            assert_eq!(cipher.open("/k", &sealed).unwrap(), b"{}");
-            assert!((0..sealed.len()).all(|end| cipher.open("/k", &sealed[..end]).is_none()), "{algorithm:?}");
+            let encrypted = cipher.encrypt("/k", b"{}").unwrap();
+            assert_ne!(encrypted, cipher.encrypt("/k", b"{}").unwrap());
+            assert_eq!(cipher.decrypt("/k", &encrypted).unwrap(), b"{}");
+            assert!((0..encrypted.len()).all(|end| cipher.decrypt("/k", &encrypted[..end]).is_none()), "{algorithm:?}");
         }
     }
 }

@@ -73,7 +73,7 @@ struct Plugin {
 /// The configuration parsed so far, and its errors.
 #[derive(Default)]
 struct Builder {
-    sealing: Encryption,
+    encryption: Encryption,
     errors: ErrorList,
 }
 
@@ -82,13 +82,13 @@ pub(super) fn parse(text: &[u8]) -> Result<Encryption, String> {
     let Configuration { resources: rules } =
         document::strict(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])
             // The kind's name before 1.13, which upstream still accepts.
-            .or_else(|why| document::strict(text, "EncryptionConfig", &["v1"]).map_err(|_| why))?;
+            .or_else(|reason| document::strict(text, "EncryptionConfig", &["v1"]).map_err(|_| reason))?;
     let (mut builder, at) = (Builder::default(), Path::new("resources"));
     builder.at_least_one(&rules, &at);
     for (index, rule) in rules.iter().enumerate() {
         builder.rule(rule, &at.index(index));
     }
-    if builder.errors.is_empty() { Ok(builder.sealing) } else { Err(field::aggregate(&builder.errors)) }
+    if builder.errors.is_empty() { Ok(builder.encryption) } else { Err(field::aggregate(&builder.errors)) }
 }
 
 impl Builder {
@@ -106,7 +106,7 @@ impl Builder {
         let providers: Vec<_> = choices.flat_map(|(index, choice)| self.providers(choice, &at.index(index))).collect();
         // A resource listed in several rules gets the providers of all of them.
         for resource in resources {
-            self.sealing.resources.entry(resource).or_default().extend(providers.iter().cloned());
+            self.encryption.resources.entry(resource).or_default().extend(providers.iter().cloned());
         }
     }
 
@@ -119,23 +119,23 @@ impl Builder {
             }
             for wildcard in wildcards(resource) {
                 if wildcard != *resource && resources.contains(&wildcard) {
-                    let why = "using overlapping resources such as 'secrets' and '*.' in the same resource list is not \
+                    let reason = "using overlapping resources such as 'secrets' and '*.' in the same resource list is not \
                                allowed as they will be masked";
-                    self.errors.push(field::invalid(at, names, why));
+                    self.errors.push(field::invalid(at, names, reason));
                 }
-                if self.sealing.resources.contains_key(&wildcard) {
-                    let why = format!("resource {name:?} is masked by earlier rule \"*.{}\"", wildcard.group);
-                    self.errors.push(field::invalid(&at.index(index), name, why));
+                if self.encryption.resources.contains_key(&wildcard) {
+                    let reason = format!("resource {name:?} is masked by earlier rule \"*.{}\"", wildcard.group);
+                    self.errors.push(field::invalid(&at.index(index), name, reason));
                 }
             }
-            self.errors.extend(misnamed(name, resource).map(|why| field::invalid(&at.index(index), name, why)));
+            self.errors.extend(misnamed(name, resource).map(|reason| field::invalid(&at.index(index), name, reason)));
         }
         resources
     }
 
     /// Returns one provider per key.
     fn providers(&mut self, choice: &Choice, at: &Path) -> Vec<Provider> {
-        let why = match (&choice.aesgcm, &choice.aescbc, &choice.secretbox, &choice.kms, &choice.identity) {
+        let reason = match (&choice.aesgcm, &choice.aescbc, &choice.secretbox, &choice.kms, &choice.identity) {
             (Some(keys), None, None, None, None) => return self.keys(Algorithm::AesGcm, keys, at),
             (None, Some(keys), None, None, None) => return self.keys(Algorithm::AesCbc, keys, at),
             (None, None, Some(keys), None, None) => return self.keys(Algorithm::Secretbox, keys, at),
@@ -146,7 +146,7 @@ impl Builder {
             }
             _ => "more than one provider specified in a single element, should split into different list elements",
         };
-        self.errors.push(field::invalid(at, REDACTED, why));
+        self.errors.push(field::invalid(at, REDACTED, reason));
         Vec::new()
     }
 
@@ -161,8 +161,8 @@ impl Builder {
     fn key(&mut self, algorithm: Algorithm, Key { name, secret }: &Key, at: &Path) -> Option<Provider> {
         for (member, text) in [("name", name), ("secret", secret)] {
             if text.is_empty() {
-                let why = format!("{member} is a mandatory field for a key");
-                self.errors.push(field::required(&at.child(member), why));
+                let reason = format!("{member} is a mandatory field for a key");
+                self.errors.push(field::required(&at.child(member), reason));
                 return None;
             }
         }
@@ -173,7 +173,8 @@ impl Builder {
             }),
             Err(_) => Err("secrets must be base64 encoded".to_owned()),
         };
-        let cipher = cipher.map_err(|why| self.errors.push(field::invalid(&at.child("secret"), REDACTED, why))).ok()?;
+        let cipher =
+            cipher.map_err(|reason| self.errors.push(field::invalid(&at.child("secret"), REDACTED, reason))).ok()?;
         Some(Provider::Key { prefix: format!("k8s:enc:{}:v1:{name}:", algorithm.name()), cipher: Arc::from(cipher) })
     }
 
@@ -185,30 +186,31 @@ impl Builder {
         if let Some(size) = cachesize {
             self.errors.push(field::invalid(&at.child("cachesize"), size, "cachesize is not supported in v2"));
         }
-        let mut refuse = |key: &str, text: &str, why: &str| self.errors.push(field::invalid(&at.child(key), text, why));
+        let mut reject =
+            |key: &str, text: &str, reason: &str| self.errors.push(field::invalid(&at.child(key), text, reason));
         // Upstream has v1 behind a feature gate that is off.
         if api_version != "v2" {
-            refuse("apiVersion", api_version, "unsupported apiVersion for KMS provider, only v2 is supported");
+            reject("apiVersion", api_version, "unsupported apiVersion for KMS provider, only v2 is supported");
         }
         if name.contains(':') {
-            refuse("name", name, &format!("invalid KMS provider name {name}, must not contain ':'"));
+            reject("name", name, &format!("invalid KMS provider name {name}, must not contain ':'"));
         }
-        if self.sealing.plugins.iter().any(|other| other.name() == name) {
-            refuse("name", name, &format!("duplicate KMS provider name {name}, names must be unique"));
+        if self.encryption.plugins.iter().any(|other| other.name() == name) {
+            reject("name", name, &format!("duplicate KMS provider name {name}, names must be unique"));
         }
         let timeout = timeout.as_deref().unwrap_or("3s");
         let nanos = duration::parse(timeout).ok().filter(|nanos| *nanos > 0).map(i64::unsigned_abs);
         if nanos.is_none() {
-            refuse("timeout", timeout, "timeout should be a positive value");
+            reject("timeout", timeout, "timeout should be a positive value");
         }
         let Some(path) = endpoint.strip_prefix("unix:///") else {
-            refuse("endpoint", endpoint, "only unix is supported, with the absolute path of a socket");
+            reject("endpoint", endpoint, "only unix is supported, with the absolute path of a socket");
             return None;
         };
         // `unix:///@name` is in Linux's abstract namespace.
         let socket = path.strip_prefix('@').map_or_else(|| format!("/{path}"), |name| format!("\0{name}"));
-        let kms = Kms::new(name, socket.into(), Duration::from_nanos(nanos?), self.sealing.answered.clone());
-        self.sealing.plugins.push(kms.clone());
+        let kms = Kms::new(name, socket.into(), Duration::from_nanos(nanos?), self.encryption.responded.clone());
+        self.encryption.plugins.push(kms.clone());
         Some(Provider::Kms(kms))
     }
 }

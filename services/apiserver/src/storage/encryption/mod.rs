@@ -22,7 +22,7 @@ use crate::error::{Error, ValueError};
 use cipher::Cipher;
 
 /// The prefix of every encrypted value.
-pub(super) const SEALED: &[u8] = b"k8s:enc:";
+pub(super) const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
 /// Which resources are encrypted, and with which providers.
 #[derive(Clone, Default)]
@@ -30,12 +30,12 @@ pub(crate) struct Encryption {
     resources: HashMap<GroupResource, Vec<Provider>>,
     plugins: Vec<Arc<Kms>>,
     /// Changes when a KMS plugin reports that it is healthy.
-    answered: Arc<watch::Sender<()>>,
+    responded: Arc<watch::Sender<()>>,
 }
 
 /// A decrypted store value.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Opened {
+pub(crate) struct Decrypted {
     /// The value.
     pub(crate) value: Bytes,
     /// Whether it would now be encrypted with another key.
@@ -55,7 +55,7 @@ impl Encryption {
     /// Reads an EncryptionConfiguration.
     pub(crate) fn load(path: &Path) -> Result<Self, Error> {
         let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-        configuration::parse(&text).map_err(|why| Error::File { path: path.to_owned(), why })
+        configuration::parse(&text).map_err(|reason| Error::File { path: path.to_owned(), reason })
     }
 
     /// The KMS plugins. The caller must run [`Kms::keep`] for each.
@@ -64,18 +64,18 @@ impl Encryption {
     }
 
     /// Changes when a KMS plugin responds, after which unreadable values may be readable.
-    pub(crate) fn answers(&self) -> watch::Receiver<()> {
-        self.answered.subscribe()
+    pub(crate) fn plugin_responses(&self) -> watch::Receiver<()> {
+        self.responded.subscribe()
     }
 
-    /// Fetches the uncached keys of these values from the KMS plugins, so that [`Self::open`] finds them.
-    pub(crate) async fn learn<'v>(&self, values: impl Iterator<Item = &'v Bytes>) {
+    /// Fetches the uncached keys of these values from the KMS plugins, so that [`Self::decrypt`] finds them.
+    pub(crate) async fn fetch_key<'v>(&self, values: impl Iterator<Item = &'v Bytes>) {
         if self.plugins.is_empty() {
             return;
         }
         for value in values {
-            if let Some((kms, sealed)) = self.plugin_of(value)
-                && let Err(error) = kms.learn(sealed).await
+            if let Some((kms, encrypted)) = self.plugin_of(value)
+                && let Err(error) = kms.fetch_key(encrypted).await
             {
                 tracing::debug!(%error, "failed to fetch the key of a stored value");
             }
@@ -84,7 +84,7 @@ impl Encryption {
 
     /// Whether decrypting a value needs a key that its KMS plugin has not provided yet.
     pub(crate) fn is_locked(&self, value: &Bytes) -> bool {
-        self.plugin_of(value).is_some_and(|(kms, sealed)| !kms.knows(sealed))
+        self.plugin_of(value).is_some_and(|(kms, encrypted)| !kms.has_key(encrypted))
     }
 
     fn plugin_of<'v>(&self, value: &'v [u8]) -> Option<(&Arc<Kms>, &'v [u8])> {
@@ -101,24 +101,24 @@ impl Encryption {
     }
 
     /// Encrypts a value for its store key.
-    pub(crate) fn seal(&self, resource: &GroupResource, store_key: &str, value: Bytes) -> Result<Bytes, Error> {
+    pub(crate) fn encrypt(&self, resource: &GroupResource, store_key: &str, value: Bytes) -> Result<Bytes, Error> {
         if stays_plain(resource) {
             return Ok(value);
         }
         let first = self.providers(resource).first().ok_or(ValueError::Unencryptable);
-        let sealed = first.and_then(|provider| provider.seal(store_key, value));
-        sealed.map_err(|source| Error::Value { key: store_key.to_owned(), source })
+        let encrypted = first.and_then(|provider| provider.encrypt(store_key, value));
+        encrypted.map_err(|source| Error::Value { key: store_key.to_owned(), source })
     }
 
     /// Decrypts a store value. If a rule applies, an unencrypted value needs the `identity` provider.
-    pub(crate) fn open(&self, resource: &GroupResource, store_key: &str, value: &Bytes) -> Result<Opened, Error> {
-        if stays_plain(resource) && !value.starts_with(SEALED) {
-            return Ok(Opened { value: value.clone(), stale: false });
+    pub(crate) fn decrypt(&self, resource: &GroupResource, store_key: &str, value: &Bytes) -> Result<Decrypted, Error> {
+        if stays_plain(resource) && !value.starts_with(ENCRYPTED_PREFIX) {
+            return Ok(Decrypted { value: value.clone(), stale: false });
         }
-        let mut source = if value.starts_with(SEALED) { ValueError::Sealed } else { ValueError::Plain };
+        let mut source = if value.starts_with(ENCRYPTED_PREFIX) { ValueError::NoProvider } else { ValueError::Plain };
         for (index, provider) in self.providers(resource).iter().enumerate() {
-            match provider.open(store_key, value) {
-                Some(Ok(Opened { value, stale })) => return Ok(Opened { value, stale: stale || index > 0 }),
+            match provider.decrypt(store_key, value) {
+                Some(Ok(Decrypted { value, stale })) => return Ok(Decrypted { value, stale: stale || index > 0 }),
                 Some(Err(error)) => source = error,
                 None => {}
             }
@@ -141,28 +141,30 @@ fn wildcards(resource: &GroupResource) -> [GroupResource; 2] {
 // === impl Provider ===
 
 impl Provider {
-    fn seal(&self, store_key: &str, value: Bytes) -> Result<Bytes, ValueError> {
+    fn encrypt(&self, store_key: &str, value: Bytes) -> Result<Bytes, ValueError> {
         match self {
             Self::Identity => Ok(value),
             Self::Key { prefix, cipher } => {
-                let sealed = cipher.seal(store_key, &value).ok_or(ValueError::Unencryptable)?;
-                Ok([prefix.as_bytes(), &sealed].concat().into())
+                let encrypted = cipher.encrypt(store_key, &value).ok_or(ValueError::Unencryptable)?;
+                Ok([prefix.as_bytes(), &encrypted].concat().into())
             }
-            Self::Kms(kms) => kms.seal(store_key, &value),
+            Self::Kms(kms) => kms.encrypt(store_key, &value),
         }
     }
 
     /// Returns `None` if the value belongs to another provider.
-    fn open(&self, store_key: &str, value: &Bytes) -> Option<Result<Opened, ValueError>> {
+    fn decrypt(&self, store_key: &str, value: &Bytes) -> Option<Result<Decrypted, ValueError>> {
         match self {
-            Self::Identity => (!value.starts_with(SEALED)).then(|| Ok(Opened { value: value.clone(), stale: false })),
+            Self::Identity => {
+                (!value.starts_with(ENCRYPTED_PREFIX)).then(|| Ok(Decrypted { value: value.clone(), stale: false }))
+            }
             Self::Key { prefix, cipher } => {
-                let value = cipher.open(store_key, value.strip_prefix(prefix.as_bytes())?)?;
-                Some(Ok(Opened { value: value.into(), stale: false }))
+                let value = cipher.decrypt(store_key, value.strip_prefix(prefix.as_bytes())?)?;
+                Some(Ok(Decrypted { value: value.into(), stale: false }))
             }
             Self::Kms(kms) => {
-                let opened = kms.open(store_key, value.strip_prefix(kms.prefix().as_bytes())?);
-                Some(opened.map(|(value, stale)| Opened { value, stale }))
+                let decrypted = kms.decrypt(store_key, value.strip_prefix(kms.prefix().as_bytes())?);
+                Some(decrypted.map(|(value, stale)| Decrypted { value, stale }))
             }
         }
     }

@@ -17,48 +17,48 @@ fn rule(resources: &[&str], key: &str) -> Value {
 }
 
 #[test]
-fn only_what_was_sealed_for_its_place_is_opened() {
-    let (sealing, secrets) = (parse(&[rule(&["secrets"], "a")]).unwrap(), GroupResource::new("", "secrets"));
-    let sealed = sealing.seal(&secrets, "/k", PLAIN).unwrap();
-    assert_eq!(sealing.open(&secrets, "/k", &sealed).unwrap(), Opened { value: PLAIN, stale: false });
-    assert!(sealing.open(&secrets, "/other", &sealed).is_err());
-    assert!(sealing.open(&secrets, "/k", &Bytes::from("{}")).is_err(), "there is no identity");
-    assert!(Encryption::default().open(&secrets, "/k", &sealed).is_err());
+fn ciphertext_is_bound_to_its_key() {
+    let (encryption, secrets) = (parse(&[rule(&["secrets"], "a")]).unwrap(), GroupResource::new("", "secrets"));
+    let encrypted = encryption.encrypt(&secrets, "/k", PLAIN).unwrap();
+    assert_eq!(encryption.decrypt(&secrets, "/k", &encrypted).unwrap(), Decrypted { value: PLAIN, stale: false });
+    assert!(encryption.decrypt(&secrets, "/other", &encrypted).is_err());
+    assert!(encryption.decrypt(&secrets, "/k", &Bytes::from("{}")).is_err(), "there is no identity");
+    assert!(Encryption::default().decrypt(&secrets, "/k", &encrypted).is_err());
     let rotated = parse(&[rule(&["secrets"], "b"), rule(&["secrets"], "a")]).unwrap();
-    assert_eq!(rotated.open(&secrets, "/k", &sealed).unwrap(), Opened { value: PLAIN, stale: true });
+    assert_eq!(rotated.decrypt(&secrets, "/k", &encrypted).unwrap(), Decrypted { value: PLAIN, stale: true });
 }
 
 #[test]
-fn the_narrowest_rule_counts() {
+fn most_specific_rule_wins() {
     let rules = [rule(&["secrets"], "a"), rule(&["*.", "*.apps"], "b"), rule(&["*.*"], "c")];
-    let seal = |rules: &[Value], group: &str, resource: &str| {
-        parse(rules).unwrap().seal(&GroupResource::new(group, resource), "/k", PLAIN).unwrap()
+    let encrypt = |rules: &[Value], group: &str, resource: &str| {
+        parse(rules).unwrap().encrypt(&GroupResource::new(group, resource), "/k", PLAIN).unwrap()
     };
-    assert!(seal(&rules, "", "secrets").starts_with(b"k8s:enc:aesgcm:v1:a:"));
-    assert!(seal(&rules, "", "pods").starts_with(b"k8s:enc:aesgcm:v1:b:"));
-    assert!(seal(&rules, "apps", "deployments").starts_with(b"k8s:enc:aesgcm:v1:b:"));
-    assert!(seal(&rules, "batch", "jobs").starts_with(b"k8s:enc:aesgcm:v1:c:"));
-    assert_eq!(seal(&rules[..2], "batch", "jobs"), "{}");
+    assert!(encrypt(&rules, "", "secrets").starts_with(b"k8s:enc:aesgcm:v1:a:"));
+    assert!(encrypt(&rules, "", "pods").starts_with(b"k8s:enc:aesgcm:v1:b:"));
+    assert!(encrypt(&rules, "apps", "deployments").starts_with(b"k8s:enc:aesgcm:v1:b:"));
+    assert!(encrypt(&rules, "batch", "jobs").starts_with(b"k8s:enc:aesgcm:v1:c:"));
+    assert_eq!(encrypt(&rules[..2], "batch", "jobs"), "{}");
 }
 
 #[test]
-fn reservations_are_not_sealed_but_opened() {
-    let sealing = parse(&[rule(&["*.*"], "a")]).unwrap();
+fn reservations_are_decrypted_but_never_encrypted() {
+    let encryption = parse(&[rule(&["*.*"], "a")]).unwrap();
     let reservations = crate::allocator::reservation_kind(trireme_kinds::Registry::builtin()).unwrap().group_resource();
-    assert_eq!(sealing.seal(&reservations, "/k", PLAIN).unwrap(), "{}");
-    for stored in [PLAIN, sealing.seal(&GroupResource::new("", "pods"), "/k", PLAIN).unwrap()] {
-        assert_eq!(sealing.open(&reservations, "/k", &stored).unwrap().value, "{}");
+    assert_eq!(encryption.encrypt(&reservations, "/k", PLAIN).unwrap(), "{}");
+    for stored in [PLAIN, encryption.encrypt(&GroupResource::new("", "pods"), "/k", PLAIN).unwrap()] {
+        assert_eq!(encryption.decrypt(&reservations, "/k", &stored).unwrap().value, "{}");
     }
 }
 
 #[test]
-fn the_former_name_of_a_configuration_is_taken() {
+fn accepts_the_legacy_configuration_kind() {
     let text = json!({"apiVersion": "v1", "kind": "EncryptionConfig", "resources": [rule(&["secrets"], "a")]});
     assert!(configuration::parse(text.to_string().as_bytes()).is_ok());
 }
 
 #[tokio::test]
-async fn mistakes_are_refused() {
+async fn rejects_invalid_configuration() {
     let with = |providers: Value| vec![json!({"resources": ["secrets"], "providers": providers})];
     let of = |resources: &[&str]| vec![rule(resources, "a")];
     let key = |secret: &str| with(json!([{"aescbc": {"keys": [{"name": "a", "secret": secret}]}}]));
@@ -68,7 +68,7 @@ async fn mistakes_are_refused() {
         plugin["kms"][member] = value;
         with(json!([plugin]))
     };
-    for (rules, why) in [
+    for (rules, reason) in [
         (vec![], "resources: Required value: at least one resources is required"),
         (of(&[]), "at least one resources[0].resources is required"),
         (of(&["Secrets"]), "should not contain capital letters"),
@@ -93,7 +93,7 @@ async fn mistakes_are_refused() {
         (kms("cachesize", json!(1)), "cachesize is not supported in v2"),
         (with(json!([plugin, plugin])), "names must be unique"),
     ] {
-        let refused = parse(&rules).err().expect(why);
-        assert!(refused.contains(why), "{refused}");
+        let rejected = parse(&rules).err().expect(reason);
+        assert!(rejected.contains(reason), "{rejected}");
     }
 }

@@ -75,7 +75,7 @@ impl Source {
                  size of {ENCRYPTED}"
             ));
         }
-        check_key_id(&key_id).map_err(|why| format!("failed to validate key id: {why}"))?;
+        check_key_id(&key_id).map_err(|reason| format!("failed to validate key id: {reason}"))?;
         let size: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
         if size > ANNOTATIONS {
             return Err(format!(
@@ -85,8 +85,8 @@ impl Source {
         }
         for key in annotations.keys() {
             if !key.contains('.') || !names::is_dns1123_subdomain(key).is_empty() {
-                let why = "should be a domain with at least two segments separated by dots";
-                return Err(format!("failed to validate annotations: annotations: Invalid value: {key:?}: {why}"));
+                let reason = "should be a domain with at least two segments separated by dots";
+                return Err(format!("failed to validate annotations: annotations: Invalid value: {key:?}: {reason}"));
             }
         }
         Ok(Self { seed, encrypted, key_id, annotations: annotations.into_iter().collect() })
@@ -136,7 +136,7 @@ impl Secret {
     }
 
     /// Encrypts a value for its store key. Returns `None` for a secret that is only used to decrypt.
-    pub(super) fn seal(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn encrypt(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>> {
         let Self::Seed(seed) = self else { return None };
         let mut out = vec![0; INFO + NONCE_LEN];
         rand::rng().fill_bytes(&mut out);
@@ -149,12 +149,12 @@ impl Secret {
     }
 
     /// Decrypts data that was encrypted for this store key.
-    pub(super) fn open(&self, store_key: &str, data: &[u8]) -> Option<Bytes> {
+    pub(super) fn decrypt(&self, store_key: &str, data: &[u8]) -> Option<Bytes> {
         match self {
-            Self::Key(key) => open(key, store_key, data),
+            Self::Key(key) => decrypt(key, store_key, data),
             Self::Seed(seed) => {
                 let (info, data) = data.split_at_checked(INFO)?;
-                open(&derive(seed, info)?, store_key, data)
+                decrypt(&derive(seed, info)?, store_key, data)
             }
         }
     }
@@ -177,7 +177,7 @@ fn derive(seed: &Prk, info: &[u8]) -> Option<LessSafeKey> {
     Some(LessSafeKey::new(UnboundKey::from(key)))
 }
 
-fn open(key: &LessSafeKey, store_key: &str, data: &[u8]) -> Option<Bytes> {
+fn decrypt(key: &LessSafeKey, store_key: &str, data: &[u8]) -> Option<Bytes> {
     let (nonce, text) = data.split_at_checked(NONCE_LEN)?;
     let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
     let mut text = text.to_vec();
@@ -200,30 +200,30 @@ mod tests {
     /// Generated with Go's crypto/hkdf and crypto/cipher from a seed of bytes 0 to 31, info of 100 to 131 and a nonce
     /// of 200 to 211.
     #[test]
-    fn values_are_sealed_as_upstream_seals_them() {
+    fn envelope_matches_upstream() {
         let seed: Vec<u8> = (0..32).collect();
         let nonce: Vec<u8> = (200..212).collect();
-        let sealed = |text: &str| [nonce.clone(), hex::decode(text).unwrap()].concat();
-        let derived = [(100..132).collect(), sealed("161b7e791fbd4beb0e6f9e58e2ee4e7211b6")].concat();
-        assert_eq!(Secret::new(true, &seed).unwrap().open(KEY, &derived).unwrap(), "{}");
-        let direct = sealed("6a050310d8ee6336ba5d0195917dddfc4dea");
-        assert_eq!(Secret::new(false, &seed).unwrap().open(KEY, &direct).unwrap(), "{}");
+        let encrypted = |text: &str| [nonce.clone(), hex::decode(text).unwrap()].concat();
+        let derived = [(100..132).collect(), encrypted("161b7e791fbd4beb0e6f9e58e2ee4e7211b6")].concat();
+        assert_eq!(Secret::new(true, &seed).unwrap().decrypt(KEY, &derived).unwrap(), "{}");
+        let direct = encrypted("6a050310d8ee6336ba5d0195917dddfc4dea");
+        assert_eq!(Secret::new(false, &seed).unwrap().decrypt(KEY, &direct).unwrap(), "{}");
     }
 
     #[test]
-    fn what_is_sealed_is_opened_at_its_place_alone() {
+    fn ciphertext_is_bound_to_its_key() {
         let secret = Secret::new(true, &[7; 32]).unwrap();
-        let (first, second) = (secret.seal(KEY, b"{}").unwrap(), secret.seal(KEY, b"{}").unwrap());
+        let (first, second) = (secret.encrypt(KEY, b"{}").unwrap(), secret.encrypt(KEY, b"{}").unwrap());
         assert_ne!(first[..INFO], second[..INFO], "each value has a key of its own");
         let (read, data) = Source::read(&source().wrap(first)).unwrap();
         assert_eq!(read, source());
-        assert_eq!(secret.open(KEY, &data).unwrap(), "{}");
-        assert!(secret.open("/registry/secrets/a/c", &data).is_none());
-        assert!(Secret::new(false, &[7; 32]).unwrap().seal(KEY, b"{}").is_none());
+        assert_eq!(secret.decrypt(KEY, &data).unwrap(), "{}");
+        assert!(secret.decrypt("/registry/secrets/a/c", &data).is_none());
+        assert!(Secret::new(false, &[7; 32]).unwrap().encrypt(KEY, b"{}").is_none());
     }
 
     #[test]
-    fn what_a_plugin_says_is_checked() {
+    fn validates_plugin_responses() {
         let check = |encrypted: usize, key_id: usize, annotation: &str| {
             let annotations = HashMap::from([(annotation.to_owned(), Bytes::new())]);
             Source::new(true, vec![0; encrypted].into(), "k".repeat(key_id), annotations).err()

@@ -1,8 +1,8 @@
 //! Encryption with a KMS v2 plugin.
 //!
-//! Each provider has one task ([`Kms::keep`]), which polls the plugin's status and has it encrypt a new seed whenever its
+//! Each provider has one task ([`Kms::poll`]), which polls the plugin's status and has it encrypt a new seed whenever its
 //! key ID changes. Writers use the latest seed. If the plugin stays unresponsive, writes fail, so that a revoked key is not
-//! used indefinitely. The seeds of other replicas and earlier runs are decrypted on first use ([`Kms::learn`]).
+//! used indefinitely. The seeds of other replicas and earlier runs are decrypted on first use ([`Kms::fetch_key`]).
 
 mod envelope;
 
@@ -27,12 +27,12 @@ use crate::lookup_cache::LookupCache;
 use envelope::{SEED, Secret, Source};
 
 /// The polling intervals for a healthy and an unhealthy plugin.
-const WELL: Duration = Duration::from_secs(20);
-const ILL: Duration = Duration::from_secs(3);
+const HEALTHY_INTERVAL: Duration = Duration::from_secs(20);
+const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a seed may be used for writes after the plugin last confirmed its key id.
-const LIFE: Duration = Duration::from_secs(180);
+const SEED_TTL: Duration = Duration::from_secs(180);
 /// How long a decrypted key is cached.
-const MEMORY: Duration = Duration::from_secs(24 * 3600);
+const KEY_CACHE_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// A KMS provider of an EncryptionConfiguration.
 pub(crate) struct Kms {
@@ -40,14 +40,14 @@ pub(crate) struct Kms {
     prefix: String,
     client: KeyManagementServiceClient<Channel>,
     /// The timeout of plugin calls.
-    patience: Duration,
+    call_timeout: Duration,
     current: ArcSwapOption<Current>,
     /// The plugin's responses to decryption requests. They only expire: the watch cache needs all keys at once.
     known: LookupCache<Result<Arc<Secret>, String>, Source>,
     /// The plugin's error, or `None` if it is healthy.
-    trouble: ArcSwap<Option<String>>,
+    health_error: ArcSwap<Option<String>>,
     /// Notified when the plugin responds, after which unreadable values may be readable.
-    answered: Arc<watch::Sender<()>>,
+    responded: Arc<watch::Sender<()>>,
     /// Notified when a call fails.
     failed: Notify,
 }
@@ -61,17 +61,22 @@ struct Current {
 
 /// Why a call failed.
 struct Failure {
-    why: String,
+    reason: String,
     /// Whether the plugin did not respond.
-    silent: bool,
+    unresponsive: bool,
 }
 
 // === impl Kms ===
 
 impl Kms {
-    /// Creates a provider. The plugin need not be running yet. `answered` changes whenever the plugin reports that it
+    /// Creates a provider. The plugin need not be running yet. `responded` changes whenever the plugin reports that it
     /// is healthy.
-    pub(crate) fn new(name: &str, socket: PathBuf, patience: Duration, answered: Arc<watch::Sender<()>>) -> Arc<Self> {
+    pub(crate) fn new(
+        name: &str,
+        socket: PathBuf,
+        call_timeout: Duration,
+        responded: Arc<watch::Sender<()>>,
+    ) -> Arc<Self> {
         // The address is unused, except by plugins that expect this one.
         let channel =
             Endpoint::from_static("http://localhost").connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
@@ -82,11 +87,11 @@ impl Kms {
             name: name.to_owned(),
             prefix: format!("k8s:enc:kms:v2:{name}:"),
             client: KeyManagementServiceClient::new(channel),
-            patience,
+            call_timeout,
             current: ArcSwapOption::empty(),
             known: LookupCache::new(usize::MAX),
-            trouble: ArcSwap::from_pointee(Some("it was not asked yet".to_owned())),
-            answered,
+            health_error: ArcSwap::from_pointee(Some("the plugin has not been checked yet".to_owned())),
+            responded,
             failed: Notify::new(),
         })
     }
@@ -102,18 +107,18 @@ impl Kms {
     }
 
     /// Returns the plugin's error, if it is unhealthy.
-    pub(crate) fn trouble(&self) -> Result<(), String> {
-        self.trouble.load().as_ref().clone().map_or(Ok(()), Err)
+    pub(crate) fn health_error(&self) -> Result<(), String> {
+        self.health_error.load().as_ref().clone().map_or(Ok(()), Err)
     }
 
     /// Polls the plugin forever.
-    pub(crate) async fn keep(self: Arc<Self>) {
+    pub(crate) async fn poll(self: Arc<Self>) {
         loop {
-            if self.trouble().is_ok() {
-                let _ = timeout(WELL, self.failed.notified()).await;
+            if self.health_error().is_ok() {
+                let _ = timeout(HEALTHY_INTERVAL, self.failed.notified()).await;
             }
-            if self.trouble().is_err() {
-                sleep(ILL).await;
+            if self.health_error().is_err() {
+                sleep(UNHEALTHY_INTERVAL).await;
             }
             self.check().await;
         }
@@ -121,22 +126,24 @@ impl Kms {
 
     /// Checks the plugin's health and key id, and generates a new seed if the key id changed.
     pub(crate) async fn check(&self) {
-        let outcome =
-            self.ask().await.map_err(|why| format!("kmsv2 Provider {} is not healthy, error: {why}", self.name));
+        let outcome = self
+            .refresh()
+            .await
+            .map_err(|reason| format!("kmsv2 Provider {} is not healthy, error: {reason}", self.name));
         match &outcome {
             Ok(()) => tracing::debug!(provider = self.name, "the KMS plugin is healthy"),
-            Err(why) => tracing::warn!("{why}"),
+            Err(reason) => tracing::warn!("{reason}"),
         }
-        let well = outcome.is_ok();
-        self.trouble.store(Arc::new(outcome.err()));
-        if well {
-            self.answered.send_replace(());
+        let healthy = outcome.is_ok();
+        self.health_error.store(Arc::new(outcome.err()));
+        if healthy {
+            self.responded.send_replace(());
         }
     }
 
-    async fn ask(&self) -> Result<(), String> {
+    async fn refresh(&self) -> Result<(), String> {
         // Measured from before the response, because this is an upper bound.
-        let until = Instant::now() + LIFE;
+        let until = Instant::now() + SEED_TTL;
         let mut client = self.client.clone();
         let status = self.call("Status", client.status(StatusRequest {})).await?;
         if status.healthz != "ok" {
@@ -148,56 +155,58 @@ impl Kms {
         envelope::check_key_id(&status.key_id)?;
         if let Some(current) = self.current.load_full().filter(|current| current.source.key_id == status.key_id) {
             let (source, secret) = (current.source.clone(), current.secret.clone());
-            self.remember(source.clone(), Ok(secret.clone()));
+            self.cache_secret(source.clone(), Ok(secret.clone()));
             self.current.store(Some(Arc::new(Current { source, secret, until })));
             return Ok(());
         }
         let mut seed = [0; SEED];
         rand::rng().fill_bytes(&mut seed);
         let request = EncryptRequest { plaintext: Bytes::copy_from_slice(&seed), uid: Uuid::new_v4().to_string() };
-        let sealed = self.call("Encrypt", client.encrypt(request)).await?;
-        let source = Source::new(true, sealed.ciphertext, sealed.key_id, sealed.annotations)?;
+        let encrypted = self.call("Encrypt", client.encrypt(request)).await?;
+        let source = Source::new(true, encrypted.ciphertext, encrypted.key_id, encrypted.annotations)?;
         if source.key_id != status.key_id {
-            return Err("failed to rotate DEK: the plugin encrypted with another key than it named".to_owned());
+            return Err(
+                "failed to rotate DEK: the plugin encrypted with a different key ID than it reported".to_owned()
+            );
         }
         let secret = Arc::new(Secret::new(true, &seed)?);
-        self.remember(source.clone(), Ok(secret.clone()));
+        self.cache_secret(source.clone(), Ok(secret.clone()));
         self.current.store(Some(Arc::new(Current { source, secret, until })));
         tracing::info!(provider = self.name, "encrypting with a new KMS key");
         Ok(())
     }
 
     /// Encrypts a value for its store key.
-    pub(crate) fn seal(&self, store_key: &str, value: &[u8]) -> Result<Bytes, ValueError> {
+    pub(crate) fn encrypt(&self, store_key: &str, value: &[u8]) -> Result<Bytes, ValueError> {
         let Some(current) = self.current.load_full() else {
-            let why = self.trouble().err().unwrap_or_default();
-            return Err(ValueError::Kms(format!("there is no key of the KMS plugin yet: {why}")));
+            let reason = self.health_error().err().unwrap_or_default();
+            return Err(ValueError::Kms(format!("the KMS plugin has not provided a key yet: {reason}")));
         };
         if Instant::now() > current.until {
-            let why = self.trouble().err().unwrap_or_default();
-            return Err(ValueError::Kms(format!("encryptedDEKSource expired: {why}")));
+            let reason = self.health_error().err().unwrap_or_default();
+            return Err(ValueError::Kms(format!("encryptedDEKSource expired: {reason}")));
         }
-        let data = current.secret.seal(store_key, value).ok_or(ValueError::Unencryptable)?;
+        let data = current.secret.encrypt(store_key, value).ok_or(ValueError::Unencryptable)?;
         Ok([self.prefix.as_bytes(), &current.source.wrap(data)].concat().into())
     }
 
     /// Decrypts a value (without its prefix), and returns whether it is stale: encrypted with an earlier key of the
     /// plugin, or without a seed.
-    pub(crate) fn open(&self, store_key: &str, sealed: &[u8]) -> Result<(Bytes, bool), ValueError> {
-        let (source, data) = Source::read(sealed).map_err(ValueError::Kms)?;
+    pub(crate) fn decrypt(&self, store_key: &str, encrypted: &[u8]) -> Result<(Bytes, bool), ValueError> {
+        let (source, data) = Source::read(encrypted).map_err(ValueError::Kms)?;
         let secret = self.secret(&source).ok_or(ValueError::Locked)?;
         let is_current = self.current.load_full().is_some_and(|current| current.source.key_id == source.key_id);
-        Ok((secret.open(store_key, &data).ok_or(ValueError::Sealed)?, !is_current || !source.seed))
+        Ok((secret.decrypt(store_key, &data).ok_or(ValueError::NoProvider)?, !is_current || !source.seed))
     }
 
     /// Asks the plugin for the key of a value (without its prefix), unless it is cached. Skips the call if the plugin
     /// is known to be unresponsive, or has just rejected this key.
-    pub(crate) async fn learn(&self, sealed: &[u8]) -> Result<(), String> {
-        let (source, _) = Source::read(sealed)?;
+    pub(crate) async fn fetch_key(&self, encrypted: &[u8]) -> Result<(), String> {
+        let (source, _) = Source::read(encrypted)?;
         if let Some(cached) = self.known.get(&source) {
             return cached.map(|_| ());
         }
-        self.trouble()?;
+        self.health_error()?;
         let request = DecryptRequest {
             ciphertext: source.encrypted.clone(),
             uid: Uuid::new_v4().to_string(),
@@ -205,33 +214,33 @@ impl Kms {
             annotations: source.annotations.clone().into_iter().collect(),
         };
         let mut client = self.client.clone();
-        let answer = match self.call("Decrypt", client.decrypt(request)).await {
-            Err(Failure { why, silent: true }) => {
+        let response = match self.call("Decrypt", client.decrypt(request)).await {
+            Err(Failure { reason, unresponsive: true }) => {
                 // Spare the next value this timeout: the plugin must pass a health check first.
-                self.trouble.store(Arc::new(Some(why.clone())));
+                self.health_error.store(Arc::new(Some(reason.clone())));
                 self.failed.notify_one();
-                return Err(why);
+                return Err(reason);
             }
-            answer => answer.map_err(String::from),
+            response => response.map_err(String::from),
         };
-        let secret = answer.and_then(|plain| Secret::new(source.seed, &plain.plaintext));
+        let secret = response.and_then(|plain| Secret::new(source.seed, &plain.plaintext));
         let outcome = secret.as_ref().map(|_| ()).map_err(Clone::clone);
-        self.remember(source, secret.map(Arc::new));
+        self.cache_secret(source, secret.map(Arc::new));
         outcome
     }
 
     /// Whether the key of a value (without its prefix) is cached. A malformed value has no key.
-    pub(crate) fn knows(&self, sealed: &[u8]) -> bool {
-        Source::read(sealed).map_or(true, |(source, _)| self.secret(&source).is_some())
+    pub(crate) fn has_key(&self, encrypted: &[u8]) -> bool {
+        Source::read(encrypted).map_or(true, |(source, _)| self.secret(&source).is_some())
     }
 
     fn secret(&self, source: &Source) -> Option<Arc<Secret>> {
         self.known.get(source)?.ok()
     }
 
-    fn remember(&self, source: Source, secret: Result<Arc<Secret>, String>) {
+    fn cache_secret(&self, source: Source, secret: Result<Arc<Secret>, String>) {
         // A rejection may be temporary.
-        let ttl = if secret.is_ok() { MEMORY } else { ILL };
+        let ttl = if secret.is_ok() { KEY_CACHE_TTL } else { UNHEALTHY_INTERVAL };
         self.known.put(source, secret, ttl);
     }
 
@@ -240,22 +249,22 @@ impl Kms {
         method: &'static str,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, Failure> {
-        let begun = Instant::now();
-        let answer = match timeout(self.patience, call).await {
-            Ok(answer) => answer,
+        let started = Instant::now();
+        let response = match timeout(self.call_timeout, call).await {
+            Ok(response) => response,
             Err(_) => Err(tonic::Status::deadline_exceeded("context deadline exceeded")),
         };
-        let code = answer.as_ref().err().map_or(tonic::Code::Ok, tonic::Status::code);
+        let code = response.as_ref().err().map_or(tonic::Code::Ok, tonic::Status::code);
         let labels = [
             ("provider_name", self.name.clone()),
             ("method_name", format!("/v2.KeyManagementService/{method}")),
             ("grpc_status_code", format!("{code:?}")),
         ];
         metrics::histogram!("apiserver_envelope_encryption_kms_operations_latency_seconds", &labels)
-            .record(begun.elapsed().as_secs_f64());
-        answer.map(tonic::Response::into_inner).map_err(|status| Failure {
-            why: format!("failed to perform {method} of the KMS plugin: {code:?}: {}", status.message()),
-            silent: matches!(code, tonic::Code::DeadlineExceeded | tonic::Code::Unavailable),
+            .record(started.elapsed().as_secs_f64());
+        response.map(tonic::Response::into_inner).map_err(|status| Failure {
+            reason: format!("failed to perform {method} of the KMS plugin: {code:?}: {}", status.message()),
+            unresponsive: matches!(code, tonic::Code::DeadlineExceeded | tonic::Code::Unavailable),
         })
     }
 }
@@ -264,7 +273,7 @@ impl Kms {
 
 impl From<Failure> for String {
     fn from(failure: Failure) -> Self {
-        failure.why
+        failure.reason
     }
 }
 

@@ -11,7 +11,7 @@ use trireme_kinds::{Kind, Registry};
 use super::PolicyEvaluator;
 use crate::admission::matching::Matcher;
 use crate::admission::namespace::Namespaces;
-use crate::admission::testing::{Behind, authorizer};
+use crate::admission::testing::{FakeStore, authorizer};
 use crate::contract::Objects;
 use crate::conversion::Converter;
 use crate::webhooks::Clients;
@@ -23,14 +23,14 @@ fn kind(group: &str, plural: &str) -> Arc<Kind> {
 }
 
 /// An evaluator over these objects and the namespace `a`.
-fn judging(mut objects: Vec<Value>) -> PolicyEvaluator {
+fn evaluator(mut objects: Vec<Value>) -> PolicyEvaluator {
     objects
         .push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": {"env": "test"}}}));
-    let behind = Behind::seen(objects);
-    let authorizer = authorizer(&behind);
-    let matcher = Matcher::new(behind.clone(), Namespaces::new(behind.clone(), kind("", "namespaces")));
+    let store = FakeStore::seen(objects);
+    let authorizer = authorizer(&store);
+    let matcher = Matcher::new(store.clone(), Namespaces::new(store.clone(), kind("", "namespaces")));
     let converter = Converter::new(Clients::new(Arc::new(crate::auth::testing::Objects::default())));
-    PolicyEvaluator { objects: behind as Arc<dyn Objects>, matcher, converter, authorizer }
+    PolicyEvaluator { objects: store as Arc<dyn Objects>, matcher, converter, authorizer }
 }
 
 /// A policy that matches every write, and its binding. `spec` and `bound` add fields to them.

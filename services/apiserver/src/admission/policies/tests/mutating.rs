@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 
-use super::{GROUP, judging, kind, map, policy};
+use super::{GROUP, evaluator, kind, map, policy};
 use crate::admission::Plugin as _;
 use crate::admission::policies::mutating::MutatingAdmissionPolicy;
 use crate::admission::testing::Write;
@@ -11,7 +11,7 @@ use crate::input::decode;
 fn plugin(objects: Vec<Value>) -> MutatingAdmissionPolicy {
     let kind = |plural: &str| kind(GROUP, plural);
     MutatingAdmissionPolicy::new(
-        judging(objects),
+        evaluator(objects),
         kind("mutatingadmissionpolicies"),
         kind("mutatingadmissionpolicybindings"),
     )
@@ -34,7 +34,7 @@ async fn mutated(object: &Value, mutations: &[Value]) -> Result<Value, Status> {
 }
 
 /// The error message of a mutation that fails.
-async fn refused(object: &Value, mutation: Value) -> String {
+async fn rejected(object: &Value, mutation: Value) -> String {
     let message = mutated(object, &[mutation]).await.unwrap_err().message;
     let by = "policy 'p' with binding 'p' denied request: ";
     message.strip_prefix(by).map(str::to_owned).unwrap_or(message)
@@ -60,7 +60,7 @@ fn deployment() -> Value {
 
 /// The cases of upstream's `TestApplyConfiguration`.
 #[tokio::test]
-async fn a_configuration_is_merged_like_an_applied_one() {
+async fn apply_configuration_is_merged() {
     let object = deployment();
     let with = |path: &str, value: Value| {
         let mut object = object.clone();
@@ -87,7 +87,7 @@ async fn a_configuration_is_merged_like_an_applied_one() {
     ] {
         assert_eq!(mutated(&object, &[configuration(expression)]).await.unwrap(), expected, "{expression}");
     }
-    for (expression, why) in [
+    for (expression, reason) in [
         (
             r#"Object{spec: Object.spec{selector: Object.spec.selector{matchLabels: {"l": "v"}}}}"#,
             "error applying patch: invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: .spec.selector",
@@ -104,13 +104,13 @@ async fn a_configuration_is_merged_like_an_applied_one() {
         ("\"I'm a teapot!\"", "must evaluate to Object but got string"),
         ("Object.spec.metadata{}", "must evaluate to Object but got Object.spec.metadata"),
     ] {
-        assert_eq!(refused(&object, configuration(expression)).await, why, "{expression}");
+        assert_eq!(rejected(&object, configuration(expression)).await, reason, "{expression}");
     }
 }
 
 /// Cases of upstream's `TestJSONPatch`.
 #[tokio::test]
-async fn a_patch_is_applied_as_a_whole() {
+async fn json_patch_is_atomic() {
     let object = deployment();
     let replicas = async |expression: &str| {
         mutated(&object, &[patch(expression)])
@@ -142,36 +142,36 @@ async fn a_patch_is_applied_as_a_whole() {
     );
     let unknown = "Internal error occurred: strict decoding error: unknown field \
                    \"spec.template.spec.containers[1].ports[0].containerPortZ\"";
-    assert_eq!(refused(&object, container("containerPortZ", "ports")).await, unknown);
+    assert_eq!(rejected(&object, container("containerPortZ", "ports")).await, unknown);
     let misnamed = "type mismatch: unexpected type name \"Object.spec.template.spec.containers.portsZ\", expected \
                     \"Object.spec.template.spec.containers.ports\", which matches field name path from root Object type";
-    assert_eq!(refused(&object, container("containerPort", "portsZ")).await, misnamed);
+    assert_eq!(rejected(&object, container("containerPort", "portsZ")).await, misnamed);
     let replace =
         patch(r#"[JSONPatch{op: "replace", path: "/spec/template/spec/containers/-", value: {"name": "x"}}]"#);
     let missing = "JSON Patch: replace operation does not apply: doc is missing key: /spec/template/spec/containers/-: missing value";
-    assert_eq!(refused(&object, replace).await, missing);
+    assert_eq!(rejected(&object, replace).await, missing);
 }
 
 #[tokio::test]
-async fn a_refusal_names_every_policy_that_fails() {
-    let wrong = |name: &str, may_fail: &str| {
-        let spec = json!({"mutations": [patch("[JSONPatch{op: object.nope}]")], "failurePolicy": may_fail});
+async fn denial_names_every_failing_policy() {
+    let wrong = |name: &str, fail_open: &str| {
+        let spec = json!({"mutations": [patch("[JSONPatch{op: object.nope}]")], "failurePolicy": fail_open});
         policy("Mutating", name, spec, json!({}))
     };
     let plugin = plugin([wrong("a", "Fail"), wrong("b", "Ignore"), wrong("c", "Fail")].concat());
-    let refused = plugin.mutate(&mut Write::by_admin(map("x", json!({}))).attributes()).await.unwrap_err();
-    let told = |name: &str| {
-        let why = "expression '[JSONPatch{op: object.nope}]' resulted in error: no such key: nope";
-        format!("policy '{name}' with binding '{name}' denied request: {why}")
+    let rejected = plugin.mutate(&mut Write::by_admin(map("x", json!({}))).attributes()).await.unwrap_err();
+    let reported = |name: &str| {
+        let reason = "expression '[JSONPatch{op: object.nope}]' resulted in error: no such key: nope";
+        format!("policy '{name}' with binding '{name}' denied request: {reason}")
     };
-    assert_eq!((refused.code, refused.reason.as_str(), refused.message.clone()), (403, "Invalid", told("a")));
-    let causes = refused.details.unwrap().causes;
-    assert_eq!(causes.iter().map(|cause| &*cause.message).collect::<Vec<_>>(), [told("a"), told("c")]);
+    assert_eq!((rejected.code, rejected.reason.as_str(), rejected.message.clone()), (403, "Invalid", reported("a")));
+    let causes = rejected.details.unwrap().causes;
+    assert_eq!(causes.iter().map(|cause| &*cause.message).collect::<Vec<_>>(), [reported("a"), reported("c")]);
 }
 
 /// Based on upstream's `TestDispatcher`: the first policy sees the second's change only if it requests reinvocation.
 #[tokio::test]
-async fn policies_are_asked_again_if_they_want_to() {
+async fn policies_are_reinvoked_if_needed() {
     let add = |name: &str, expression: &str, again: &str| {
         let spec = json!({"mutations": [configuration(expression)], "reinvocationPolicy": again});
         policy("Mutating", name, spec, json!({}))
@@ -190,7 +190,7 @@ async fn policies_are_asked_again_if_they_want_to() {
 }
 
 #[tokio::test]
-async fn what_does_not_hold_changes_nothing() {
+async fn unmet_conditions_skip_mutation() {
     let spec = json!({
         "mutations": [configuration("Object{data: {'a': 'b'}}")],
         "matchConditions": [{"name": "other", "expression": "object.metadata.name == 'other'"}],
@@ -205,7 +205,7 @@ async fn what_does_not_hold_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_policy_is_asked_again_after_its_own_change() {
+async fn policy_is_reinvoked_after_its_own_change() {
     let append = configuration("Object{data: {'a': object.data.a + '+'}}");
     let spec = json!({"mutations": [append], "reinvocationPolicy": "IfNeeded"});
     let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());

@@ -1,60 +1,60 @@
 use serde_json::{Value, json};
 use trireme_machinery::status::Status;
 
-use super::{GROUP, judging, kind, map, policy};
+use super::{GROUP, evaluator, kind, map, policy};
 use crate::admission::Plugin as _;
 use crate::admission::policies::validating::ValidatingAdmissionPolicy;
 use crate::admission::testing::Write;
 use crate::contract::Context;
 
 /// One policy's result for a write, and the request context with its warnings and annotations.
-async fn judge_with(more: Vec<Value>, spec: Value, bound: Value, object: Value) -> (Result<(), Status>, Context) {
+async fn validate_with(more: Vec<Value>, spec: Value, bound: Value, object: Value) -> (Result<(), Status>, Context) {
     let mut objects = more;
     objects.extend(policy("Validating", "p", spec, bound));
     let plugin = ValidatingAdmissionPolicy::new(
-        judging(objects),
+        evaluator(objects),
         kind(GROUP, "validatingadmissionpolicies"),
         kind(GROUP, "validatingadmissionpolicybindings"),
     );
     let mut write = Write::by_admin(object);
-    let judged = plugin.validate(&write.attributes()).await;
-    (judged, write.context)
+    let result = plugin.validate(&write.attributes()).await;
+    (result, write.context)
 }
 
 /// The denial message without its prefix.
-async fn refusal(spec: Value) -> Option<String> {
-    let (judged, _) = judge_with(vec![], spec, json!({}), map("x", json!({"n": "1"}))).await;
-    let refused = judged.err()?;
+async fn rejection(spec: Value) -> Option<String> {
+    let (result, _) = validate_with(vec![], spec, json!({}), map("x", json!({"n": "1"}))).await;
+    let rejected = result.err()?;
     let by = "configmaps \"x\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'p' denied request: ";
-    Some(refused.message.strip_prefix(by).unwrap_or(&refused.message).to_owned())
+    Some(rejected.message.strip_prefix(by).unwrap_or(&rejected.message).to_owned())
 }
 
 /// Messages and codes as recorded from Kubernetes 1.37.
 #[tokio::test]
-async fn a_refusal_has_its_reason_and_its_words() {
-    let judge = async |validation: Value| {
+async fn denial_has_reason_and_message() {
+    let validate = async |validation: Value| {
         let spec = json!({"validations": [{"expression": "true"}, validation]});
-        judge_with(vec![], spec, json!({}), map("a", json!({}))).await.0.unwrap_err()
+        validate_with(vec![], spec, json!({}), map("a", json!({}))).await.0.unwrap_err()
     };
-    let refused =
-        judge(json!({"expression": "size(object.data) > 3", "message": "more data please", "reason": "Forbidden"}))
+    let rejected =
+        validate(json!({"expression": "size(object.data) > 3", "message": "more data please", "reason": "Forbidden"}))
             .await;
-    let why = "ValidatingAdmissionPolicy 'p' with binding 'p' denied request: more data please";
+    let reason = "ValidatingAdmissionPolicy 'p' with binding 'p' denied request: more data please";
     let expected = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "reason": "Forbidden", "code": 403,
-        "message": format!("configmaps \"a\" is forbidden: {why}"),
-        "details": {"name": "a", "kind": "configmaps", "causes": [{"message": why}]},
+        "message": format!("configmaps \"a\" is forbidden: {reason}"),
+        "details": {"name": "a", "kind": "configmaps", "causes": [{"message": reason}]},
     });
-    assert_eq!(serde_json::to_value(&refused).unwrap(), expected);
-    let refused = judge(json!({"expression": "object.data.nope == 'x'"})).await;
-    assert_eq!((refused.code, refused.reason.as_str()), (422, "Invalid"));
-    assert!(refused.message.ends_with("expression 'object.data.nope == 'x'' resulted in error: no such key: nope"));
+    assert_eq!(serde_json::to_value(&rejected).unwrap(), expected);
+    let rejected = validate(json!({"expression": "object.data.nope == 'x'"})).await;
+    assert_eq!((rejected.code, rejected.reason.as_str()), (422, "Invalid"));
+    assert!(rejected.message.ends_with("expression 'object.data.nope == 'x'' resulted in error: no such key: nope"));
 }
 
 /// Upstream's cases of `TestValidate`.
 #[tokio::test]
-async fn the_message_is_the_best_there_is() {
-    for (message_expression, message, told) in [
+async fn message_falls_back_in_order() {
+    for (message_expression, message, reported) in [
         ("'  n is ' + object.data.n", "not this", "n is 1"),
         ("''", "this", "this"),
         ("'a\\nb'", "this", "this"),
@@ -62,35 +62,35 @@ async fn the_message_is_the_best_there_is() {
         ("object.data.nope", "", "failed expression: false"),
     ] {
         let validation = json!({"expression": " false ", "messageExpression": message_expression, "message": message});
-        assert_eq!(refusal(json!({"validations": [validation]})).await.unwrap(), told, "{message_expression}");
+        assert_eq!(rejection(json!({"validations": [validation]})).await.unwrap(), reported, "{message_expression}");
     }
 }
 
 #[tokio::test]
-async fn errors_refuse_unless_the_policy_may_fail() {
-    let why = |expression: &str| format!("expression '{expression}' resulted in error: no such key: nope");
+async fn errors_deny_unless_failure_policy_is_ignore() {
+    let reason = |expression: &str| format!("expression '{expression}' resulted in error: no such key: nope");
     let (wrong, text) = ("object.nope == 1", "string(object.nope)");
     let condition = json!([{"name": "c", "expression": wrong}]);
     let annotation = json!([{"key": "k", "valueExpression": text}]);
-    for (mut spec, told) in [
-        (json!({"validations": [{"expression": wrong}]}), why(wrong)),
-        (json!({"validations": [{"expression": "true"}], "matchConditions": condition}), why(wrong)),
-        (json!({"validations": [{"expression": "true"}], "auditAnnotations": annotation}), why(text)),
+    for (mut spec, reported) in [
+        (json!({"validations": [{"expression": wrong}]}), reason(wrong)),
+        (json!({"validations": [{"expression": "true"}], "matchConditions": condition}), reason(wrong)),
+        (json!({"validations": [{"expression": "true"}], "auditAnnotations": annotation}), reason(text)),
     ] {
-        assert_eq!(refusal(spec.clone()).await, Some(told), "{spec}");
+        assert_eq!(rejection(spec.clone()).await, Some(reported), "{spec}");
         spec["failurePolicy"] = json!("Ignore");
-        assert_eq!(refusal(spec.clone()).await, None, "{spec}");
+        assert_eq!(rejection(spec.clone()).await, None, "{spec}");
     }
     // A validation that evaluates to false still denies.
     let spec = json!({"validations": [{"expression": wrong}, {"expression": "1 > 2"}], "failurePolicy": "Ignore"});
-    assert_eq!(refusal(spec).await.unwrap(), "failed expression: 1 > 2");
+    assert_eq!(rejection(spec).await.unwrap(), "failed expression: 1 > 2");
     let spec =
         json!({"validations": [{"expression": "false"}], "matchConditions": [{"name": "c", "expression": "false"}]});
-    assert_eq!(refusal(spec).await, None, "it is not meant");
+    assert_eq!(rejection(spec).await, None, "it is not meant");
 }
 
 #[tokio::test]
-async fn the_binding_decides_what_becomes_of_a_no() {
+async fn binding_actions_handle_failed_validations() {
     let spec = json!({
         "validations": [{"expression": "true"}, {"expression": "false", "message": "<no>"}],
         "auditAnnotations": [
@@ -99,11 +99,11 @@ async fn the_binding_decides_what_becomes_of_a_no() {
         ],
     });
     let bound = json!({"validationActions": ["Warn", "Audit"]});
-    let (judged, context) = judge_with(vec![], spec, bound, map("x", json!({}))).await;
-    assert_eq!(judged, Ok(()));
+    let (result, context) = validate_with(vec![], spec, bound, map("x", json!({}))).await;
+    assert_eq!(result, Ok(()));
     assert_eq!(context.warnings(), ["Validation failed for ValidatingAdmissionPolicy 'p' with binding 'p': <no>"]);
-    let told = r#"[{"message":"\u003cno\u003e","policy":"p","binding":"p","expressionIndex":1,"validationActions":["Warn","Audit"]}]"#;
-    let annotations = [("p/name", "x"), ("validation.policy.admission.k8s.io/validation_failure", told)];
+    let reported = r#"[{"message":"\u003cno\u003e","policy":"p","binding":"p","expressionIndex":1,"validationActions":["Warn","Audit"]}]"#;
+    let annotations = [("p/name", "x"), ("validation.policy.admission.k8s.io/validation_failure", reported)];
     let annotations = annotations.map(|(key, value)| (key.to_owned(), value.to_owned()));
     assert_eq!(context.annotations(), annotations);
 }
@@ -111,38 +111,41 @@ async fn the_binding_decides_what_becomes_of_a_no() {
 /// The client-visible behavior of `CollectParams`.
 #[tokio::test]
 async fn parameters_come_by_name_or_selector() {
-    let limits = |name: &str, most: &str| {
-        let mut limits = map(name, json!({"most": most}));
+    let limits = |name: &str, max: &str| {
+        let mut limits = map(name, json!({"most": max}));
         limits["metadata"]["labels"] = json!({"limits": "yes"});
         limits
     };
-    let judge = async |reference: Value, object: Value| {
+    let validate = async |reference: Value, object: Value| {
         let spec = json!({
             "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
             "validations": [{"expression": "params == null || !has(object.data) || int(object.data.n) <= int(params.data.most)",
                 "messageExpression": "'at most ' + params.data.most"}],
         });
         let objects = vec![limits("one", "1"), limits("two", "2")];
-        let judged = judge_with(objects, spec, json!({"paramRef": reference}), object).await.0;
-        judged.err().map(|refused| refused.message.rsplit(": ").next().unwrap_or_default().to_owned())
+        let result = validate_with(objects, spec, json!({"paramRef": reference}), object).await.0;
+        result.err().map(|rejected| rejected.message.rsplit(": ").next().unwrap_or_default().to_owned())
     };
     let all = || json!({"selector": {"matchLabels": {"limits": "yes"}}, "parameterNotFoundAction": "Deny"});
     let of = |n: &str| map("x", json!({"n": n}));
-    assert_eq!(judge(json!({"name": "one", "parameterNotFoundAction": "Deny"}), of("2")).await.unwrap(), "at most 1");
-    assert_eq!(judge(json!({"name": "two", "parameterNotFoundAction": "Deny"}), of("2")).await, None);
-    assert_eq!(judge(all(), of("1")).await, None);
-    assert_eq!(judge(all(), of("2")).await.unwrap(), "at most 1");
-    assert_eq!(judge(json!(null), of("9")).await, None, "without a paramRef there are no params");
+    assert_eq!(
+        validate(json!({"name": "one", "parameterNotFoundAction": "Deny"}), of("2")).await.unwrap(),
+        "at most 1"
+    );
+    assert_eq!(validate(json!({"name": "two", "parameterNotFoundAction": "Deny"}), of("2")).await, None);
+    assert_eq!(validate(all(), of("1")).await, None);
+    assert_eq!(validate(all(), of("2")).await.unwrap(), "at most 1");
+    assert_eq!(validate(json!(null), of("9")).await, None, "without a paramRef there are no params");
     let none = "no params found for policy binding with `Deny` parameterNotFoundAction";
-    assert_eq!(judge(json!({"name": "none", "parameterNotFoundAction": "Deny"}), of("1")).await.unwrap(), none);
-    assert_eq!(judge(json!({"name": "none", "parameterNotFoundAction": "Allow"}), of("1")).await, None);
+    assert_eq!(validate(json!({"name": "none", "parameterNotFoundAction": "Deny"}), of("1")).await.unwrap(), none);
+    assert_eq!(validate(json!({"name": "none", "parameterNotFoundAction": "Allow"}), of("1")).await, None);
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}});
     let nowhere = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
-    assert_eq!(judge(all(), node).await.unwrap(), nowhere);
+    assert_eq!(validate(all(), node).await.unwrap(), nowhere);
 }
 
 #[tokio::test]
-async fn expressions_know_the_namespace_and_the_request() {
+async fn expressions_see_namespace_and_request() {
     for expression in [
         "namespaceObject.metadata.labels['env'] == 'test'",
         "request.namespace == 'a' && request.name == 'x' && request.resource.resource == 'configmaps'",
@@ -150,19 +153,19 @@ async fn expressions_know_the_namespace_and_the_request() {
         "variables.n == '1'",
     ] {
         let spec = json!({"variables": [{"name": "n", "expression": "object.data.n"}], "validations": [{"expression": expression}]});
-        assert_eq!(refusal(spec).await, None, "{expression}");
+        assert_eq!(rejection(spec).await, None, "{expression}");
     }
     let policies = policy("Validating", "x", json!({}), json!({}));
-    let (judged, _) =
-        judge_with(vec![], json!({"validations": [{"expression": "false"}]}), json!({}), policies[0].clone()).await;
-    assert_eq!(judged, Ok(()), "nobody judges policies");
+    let (result, _) =
+        validate_with(vec![], json!({"validations": [{"expression": "false"}]}), json!({}), policies[0].clone()).await;
+    assert_eq!(result, Ok(()), "policies are exempt");
 }
 
 #[tokio::test]
-async fn a_policy_that_cannot_be_asked_says_why() {
+async fn misconfigured_policy_reports_the_error() {
     let spec =
         json!({"paramKind": {"apiVersion": "x.example/v1", "kind": "Limit"}, "validations": [{"expression": "true"}]});
-    let why = "configmaps \"x\" is forbidden: ValidatingAdmissionPolicy 'p' denied request: failed to configure policy: failed to \
+    let reason = "configmaps \"x\" is forbidden: ValidatingAdmissionPolicy 'p' denied request: failed to configure policy: failed to \
                find resource referenced by paramKind: 'x.example/v1, Kind=Limit'";
-    assert_eq!(refusal(spec).await.unwrap(), why);
+    assert_eq!(rejection(spec).await.unwrap(), reason);
 }

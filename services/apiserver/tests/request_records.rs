@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::Cluster;
 
 #[tokio::test]
-async fn names_that_a_caller_makes_up_are_no_series() {
+async fn caller_supplied_names_create_no_metric_series() {
     let cluster = Cluster::start().await;
     for path in ["/apis/zebra.example/v1/zebras", "/api/v1/zebras", "/apis/apps/v7zebra/deployments"] {
         assert_eq!(cluster.get(path).await.status, 404, "{path}");
@@ -26,12 +26,12 @@ async fn names_that_a_caller_makes_up_are_no_series() {
 }
 
 #[tokio::test]
-async fn refused_requests_are_counted_and_audited() {
+async fn rejected_requests_are_counted_and_audited() {
     let dir = tempfile::tempdir().unwrap();
     let audit = dir.path().join("audit");
     let cluster = Cluster::start_with(&[&format!("--audit-log-path={}", audit.display())]).await;
-    let stranger = cluster.send("GET", "/api/v1/nodes", &[("authorization", "Bearer wrong")], "").await;
-    assert_eq!(stranger.status, 401);
+    let untrusted = cluster.send("GET", "/api/v1/nodes", &[("authorization", "Bearer wrong")], "").await;
+    assert_eq!(untrusted.status, 401);
     let odd = cluster.send("GET", "/api/v1/nodes", &[("accept", "application/odd")], "").await;
     assert_eq!(odd.status, 406);
     // An unauthenticated client gets no other error.
@@ -43,8 +43,8 @@ async fn refused_requests_are_counted_and_audited() {
         let counted = metrics.lines().any(|line| line.starts_with("apiserver_request_total{") && line.contains(code));
         assert!(counted, "{code}: {metrics}");
     }
-    let wanted = [(&stranger, 401), (&odd, 406)].map(|(answer, code)| {
-        let id = answer.headers["audit-id"].to_str().unwrap().to_owned();
+    let wanted = [(&untrusted, 401), (&odd, 406)].map(|(response, code)| {
+        let id = response.headers["audit-id"].to_str().unwrap().to_owned();
         (id, code)
     });
     let audited = async || {
@@ -55,22 +55,22 @@ async fn refused_requests_are_counted_and_audited() {
         };
         wanted.iter().all(has).then_some(())
     };
-    cluster.found(&format!("{wanted:?} in the audit log"), audited).await;
+    cluster.wait_for(&format!("{wanted:?} in the audit log"), audited).await;
 }
 
 #[tokio::test]
-async fn who_acts_as_another_is_audited_with_both_names() {
+async fn impersonation_is_audited_with_both_users() {
     let dir = tempfile::tempdir().unwrap();
     let audit = dir.path().join("audit");
     let cluster = Cluster::start_with(&[&format!("--audit-log-path={}", audit.display())]).await;
-    let refused = cluster.send("GET", "/api/v1/nodes", &[("impersonate-user", "bob"), ("audit-id", "it")], "").await;
-    assert_eq!(refused.status, 403);
+    let rejected = cluster.send("GET", "/api/v1/nodes", &[("impersonate-user", "bob"), ("audit-id", "it")], "").await;
+    assert_eq!(rejected.status, 403);
     let found = async || {
         let text = std::fs::read_to_string(&audit).unwrap_or_default();
         let mut events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         events.find(|event| event["auditID"] == "it")
     };
-    let event = cluster.found("the audit event", found).await;
+    let event = cluster.wait_for("the audit event", found).await;
     assert!(event["user"]["groups"].as_array().unwrap().contains(&json!("system:masters")), "{event}");
     assert_eq!(event["impersonatedUser"], json!({"username": "bob", "groups": ["system:authenticated"]}));
     assert_eq!(event["authenticationMetadata"], json!({"impersonationConstraint": "impersonate:user-info"}));

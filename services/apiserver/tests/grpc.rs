@@ -30,29 +30,29 @@ fn unmanaged(mut object: Value) -> Value {
 }
 
 #[tokio::test]
-async fn both_doors_show_the_same_objects() {
+async fn rest_and_grpc_serve_the_same_objects() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;
-    let mut door = cluster.door("user-root").await;
+    let mut grpc = cluster.grpc_client("user-root").await;
     let body = json!({"metadata": {"name": "x"}, "data": {"k": "1"}}).to_string().into();
-    let made = door.r#do(Request { body, ..maps("create", "") }).await.unwrap().into_inner();
-    assert_eq!(made.code, 201);
-    let object: Value = serde_json::from_slice(&made.body).unwrap();
-    assert_eq!(object["metadata"]["resourceVersion"], made.revision.to_string());
+    let created = grpc.r#do(Request { body, ..maps("create", "") }).await.unwrap().into_inner();
+    assert_eq!(created.code, 201);
+    let object: Value = serde_json::from_slice(&created.body).unwrap();
+    assert_eq!(object["metadata"]["resourceVersion"], created.revision.to_string());
     assert_eq!(unmanaged(cluster.get(&format!("{path}/x")).await.json()), object);
-    assert!(made.cause.unwrap().intent.starts_with("00-"));
+    assert!(created.cause.unwrap().intent.starts_with("00-"));
 
-    let list = door.list(maps("list", "")).await.unwrap().into_inner().next().await.unwrap().unwrap();
-    assert!(list.last && list.revision >= made.revision);
-    assert!(list.items.iter().any(|item| item.object == made.body));
+    let list = grpc.list(maps("list", "")).await.unwrap().into_inner().next().await.unwrap().unwrap();
+    assert!(list.last && list.revision >= created.revision);
+    assert!(list.items.iter().any(|item| item.object == created.body));
 
-    let missing = door.r#do(maps("get", "nope")).await.unwrap_err();
+    let missing = grpc.r#do(maps("get", "nope")).await.unwrap_err();
     assert_eq!(missing.code(), Code::NotFound);
     let status: Value = serde_json::from_slice(missing.details()).unwrap();
     assert_eq!(status["message"], "configmaps \"nope\" not found");
 
-    let gone = door.r#do(maps("delete", "x")).await.unwrap().into_inner();
-    assert!(gone.revision > made.revision);
+    let gone = grpc.r#do(maps("delete", "x")).await.unwrap().into_inner();
+    assert!(gone.revision > created.revision);
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn only_large_writes_leave_the_io_threads() {
 
     // This is also more than a gRPC caller may send without credentials.
     let body = object("large", 500_000).to_string().into();
-    let created = cluster.door("user-root").await.r#do(Request { body, ..maps("create", "") }).await.unwrap();
+    let created = cluster.grpc_client("user-root").await.r#do(Request { body, ..maps("create", "") }).await.unwrap();
     assert_eq!(created.into_inner().code, 201);
     // The size of a patch's target is taken from the cache, which a watch shows to have it.
     cluster.watch(&format!("{path}?watch=1&fieldSelector=metadata.name%3Dlarge")).await.next().await.unwrap();
@@ -80,18 +80,18 @@ async fn only_large_writes_leave_the_io_threads() {
 }
 
 #[tokio::test]
-async fn who_owns_what_is_not_told_here_and_not_lost() {
+async fn managed_fields_are_omitted_but_preserved() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;
     let map = json!({"metadata": {"name": "x"}, "data": {"kept": "1", "taken": "1"}});
     cluster.post(&format!("{path}?fieldManager=first"), &map).await;
-    let mut door = cluster.door("user-root").await;
+    let mut grpc = cluster.grpc_client("user-root").await;
     let mut object: Value =
-        serde_json::from_slice(&door.r#do(maps("get", "x")).await.unwrap().into_inner().body).unwrap();
+        serde_json::from_slice(&grpc.r#do(maps("get", "x")).await.unwrap().into_inner().body).unwrap();
     assert!(object["metadata"].get("managedFields").is_none());
     object["data"]["taken"] = json!("2");
     let (options, body) = (json!({"fieldManager": "second"}).to_string().into(), object.to_string().into());
-    door.r#do(Request { options, body, ..maps("update", "x") }).await.unwrap();
+    grpc.r#do(Request { options, body, ..maps("update", "x") }).await.unwrap();
     let managers = cluster.get(&format!("{path}/x")).await.json()["metadata"]["managedFields"].clone();
     let owned = |at: usize| (managers[at]["manager"].clone(), managers[at]["fieldsV1"]["f:data"].clone());
     assert_eq!(owned(0), (json!("first"), json!({".": {}, "f:kept": {}})));
@@ -99,63 +99,63 @@ async fn who_owns_what_is_not_told_here_and_not_lost() {
 }
 
 #[tokio::test]
-async fn a_certificate_is_an_identity_and_roles_hold() {
+async fn client_certificate_authenticates_and_rbac_applies() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    let mut door = cluster.door("user-alice").await;
-    let refused = door.r#do(maps("get", "x")).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied);
-    assert!(refused.message().contains("User \"alice\" cannot get resource \"configmaps\""), "{refused}");
+    let mut grpc = cluster.grpc_client("user-alice").await;
+    let rejected = grpc.r#do(maps("get", "x")).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::PermissionDenied);
+    assert!(rejected.message().contains("User \"alice\" cannot get resource \"configmaps\""), "{rejected}");
 }
 
 #[tokio::test]
 async fn many_selections_share_a_stream() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;
-    let mut door = cluster.door("user-root").await;
-    let (mut asks, outgoing) = futures::channel::mpsc::channel(16);
-    let mut events = door.watch(outgoing).await.unwrap().into_inner();
-    let mut ask = async |ask: Ask| asks.send(WatchRequest { request: Some(ask) }).await.unwrap();
+    let mut grpc = cluster.grpc_client("user-root").await;
+    let (mut requests, outgoing) = futures::channel::mpsc::channel(16);
+    let mut events = grpc.watch(outgoing).await.unwrap().into_inner();
+    let mut request = async |request: Ask| requests.send(WatchRequest { request: Some(request) }).await.unwrap();
     let select = |id: u64, selector: &str| {
         let options = json!({"labelSelector": selector}).to_string().into();
         Ask::Open(Open { id, selection: Some(Request { options, ..maps("watch", "") }) })
     };
-    ask(select(1, "tier=front")).await;
-    ask(select(2, "tier=back")).await;
-    ask(Ask::Progress(Progress { id: 1 })).await;
-    ask(Ask::Progress(Progress { id: 2 })).await;
+    request(select(1, "tier=front")).await;
+    request(select(2, "tier=back")).await;
+    request(Ask::Progress(Progress { id: 1 })).await;
+    request(Ask::Progress(Progress { id: 2 })).await;
     let mut next =
         async || -> WatchEvent { tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap() };
     let mut ready = vec![next().await, next().await];
     ready.sort_by_key(|event| event.id);
     assert!(ready.iter().all(|event| event.r#type() == Type::Progress && event.revision > 0), "{ready:?}");
 
-    let made = cluster.post(&path, &json!({"metadata": {"name": "x", "labels": {"tier": "back"}}})).await;
+    let created = cluster.post(&path, &json!({"metadata": {"name": "x", "labels": {"tier": "back"}}})).await;
     let event = next().await;
     assert_eq!((event.id, event.r#type()), (2, Type::Added));
-    assert_eq!(event.revision.to_string(), made.version());
-    assert_eq!(serde_json::from_slice::<Value>(&event.object).unwrap(), unmanaged(made.json()));
+    assert_eq!(event.revision.to_string(), created.version());
+    assert_eq!(serde_json::from_slice::<Value>(&event.object).unwrap(), unmanaged(created.json()));
     // The cause is the request that wrote it.
-    let trace = made.headers["traceparent"].to_str().unwrap().to_owned();
+    let trace = created.headers["traceparent"].to_str().unwrap().to_owned();
     assert_eq!(event.cause.unwrap().cause, trace);
 
-    ask(Ask::Close(Close { id: 2 })).await;
+    request(Ask::Close(Close { id: 2 })).await;
     assert_eq!(next().await.r#type(), Type::Closed);
     cluster.post(&path, &json!({"metadata": {"name": "y", "labels": {"tier": "back"}}})).await;
-    ask(Ask::Progress(Progress { id: 1 })).await;
+    request(Ask::Progress(Progress { id: 1 })).await;
     let event = next().await;
     assert_eq!((event.id, event.r#type()), (1, Type::Progress));
 }
 
 #[tokio::test]
-async fn a_writer_that_lost_its_claim_is_refused() {
+async fn rejects_a_writer_that_lost_its_shard_lease() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
     let claim = cluster.post(leases, &json!({"metadata": {"name": "claim-0"}, "spec": {"holderIdentity": "w1"}})).await;
     assert_eq!(claim.status, 201, "{}", claim.text);
     let epoch: i64 = claim.version().parse().unwrap();
-    let mut door = cluster.door("user-root").await;
+    let mut grpc = cluster.grpc_client("user-root").await;
     let write = |name: &str, claim: &str, epoch: i64| Request {
         body: json!({"metadata": {"name": name}}).to_string().into(),
         fence: Some(Fence {
@@ -167,12 +167,12 @@ async fn a_writer_that_lost_its_claim_is_refused() {
         }),
         ..maps("create", "")
     };
-    door.r#do(write("one", "claim-0", epoch)).await.unwrap();
+    grpc.r#do(write("one", "claim-0", epoch)).await.unwrap();
     // A shard lease that is required to be absent, and is.
-    door.r#do(write("two", "claim-1", 0)).await.unwrap();
+    grpc.r#do(write("two", "claim-1", 0)).await.unwrap();
     // The shard lease changes hands.
     cluster.merge(&format!("{leases}/claim-0"), &json!({"spec": {"holderIdentity": "w2"}})).await;
-    let lost = door.r#do(write("three", "claim-0", epoch)).await.unwrap_err();
+    let lost = grpc.r#do(write("three", "claim-0", epoch)).await.unwrap_err();
     assert_eq!(lost.code(), Code::Aborted);
     let status: Value = serde_json::from_slice(lost.details()).unwrap();
     assert_eq!(
@@ -184,7 +184,7 @@ async fn a_writer_that_lost_its_claim_is_refused() {
 }
 
 #[tokio::test]
-async fn a_claim_is_good_for_its_shard_only() {
+async fn shard_lease_covers_only_its_shard() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     // Two shards, one of which contains the namespace.
@@ -200,7 +200,7 @@ async fn a_claim_is_good_for_its_shard_only() {
         assert_eq!(record.status, 201, "{}", record.text);
         epochs.push(record.version().parse::<i64>().unwrap());
     }
-    let mut door = cluster.door("user-root").await;
+    let mut grpc = cluster.grpc_client("user-root").await;
     let fence = |claim: usize, key: &str| Fence {
         controller: "c".to_owned(),
         key: key.to_owned(),
@@ -213,20 +213,20 @@ async fn a_claim_is_good_for_its_shard_only() {
         fence: Some(fence),
         ..maps("create", "")
     };
-    door.r#do(write("x", fence(0, "a/x"))).await.unwrap();
+    grpc.r#do(write("x", fence(0, "a/x"))).await.unwrap();
     // Neither the reconciled object nor the written one may be in another shard.
     for wrong in
         [write("y", fence(1, "a/y")), write("y", fence(0, &format!("{elsewhere}/y"))), write("y", fence(1, "y"))]
     {
-        let refused = door.r#do(wrong).await.unwrap_err();
-        assert_eq!(refused.code(), Code::Aborted, "{refused}");
-        let status: Value = serde_json::from_slice(refused.details()).unwrap();
+        let rejected = grpc.r#do(wrong).await.unwrap_err();
+        assert_eq!(rejected.code(), Code::Aborted, "{rejected}");
+        let status: Value = serde_json::from_slice(rejected.details()).unwrap();
         assert_eq!((status["code"].as_i64(), status["reason"].as_str()), (Some(409), Some("Conflict")));
         assert_eq!(status["details"]["causes"][0]["reason"], "ClaimLost", "{status}");
     }
-    let deleted = door.r#do(Request { fence: Some(fence(1, "x")), ..maps("delete", "x") }).await.unwrap_err();
+    let deleted = grpc.r#do(Request { fence: Some(fence(1, "x")), ..maps("delete", "x") }).await.unwrap_err();
     assert_eq!(deleted.code(), Code::Aborted);
-    door.r#do(Request { fence: Some(fence(0, "a/x")), ..maps("delete", "x") }).await.unwrap();
+    grpc.r#do(Request { fence: Some(fence(0, "a/x")), ..maps("delete", "x") }).await.unwrap();
     // A cluster-scoped object's shard depends on its uid, which is unknown before creation. A Namespace is sharded by
     // its name.
     let cluster_scoped = |resource: &str, name: &str| Request {
@@ -234,18 +234,19 @@ async fn a_claim_is_good_for_its_shard_only() {
         namespace: String::new(),
         ..write(name, fence(1, name))
     };
-    assert_eq!(door.r#do(cluster_scoped("nodes", "n")).await.unwrap_err().code(), Code::Aborted);
-    door.r#do(cluster_scoped("namespaces", &elsewhere)).await.unwrap();
+    assert_eq!(grpc.r#do(cluster_scoped("nodes", "n")).await.unwrap_err().code(), Code::Aborted);
+    grpc.r#do(cluster_scoped("namespaces", &elsewhere)).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_selection_brings_no_ballast() {
+async fn rejects_oversized_selections() {
     let cluster = Cluster::start().await;
     let selections =
         [Request { body: vec![0; 3 << 20].into(), ..maps("watch", "") }, maps("watch", &"x".repeat(1 << 20))];
-    let asks = selections.map(|one| WatchRequest { request: Some(Ask::Open(Open { id: 1, selection: Some(one) })) });
-    let asks = futures::stream::iter(asks).chain(futures::stream::pending());
-    let mut events = cluster.door("user-root").await.watch(asks).await.unwrap().into_inner();
+    let requests =
+        selections.map(|one| WatchRequest { request: Some(Ask::Open(Open { id: 1, selection: Some(one) })) });
+    let requests = futures::stream::iter(requests).chain(futures::stream::pending());
+    let mut events = cluster.grpc_client("user-root").await.watch(requests).await.unwrap().into_inner();
     for _ in 0..2 {
         let event = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap();
         assert_eq!(serde_json::from_slice::<Value>(&event.object).unwrap()["code"], 413);

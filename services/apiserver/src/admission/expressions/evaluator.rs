@@ -6,31 +6,31 @@ use std::sync::{Arc, OnceLock, Weak};
 use trireme_cel::{Error, Fields, Meter, Value, Variables};
 use trireme_machinery::go::quote;
 
-use super::{Compiled, Given, Variable};
+use super::{Activation, Compiled, Variable};
 
 /// The maximum nesting of variable evaluations. Each level uses stack, so deeper variables are evaluated beforehand, in
 /// declaration order.
-const NESTED: usize = 4;
+const MAX_NESTING: usize = 4;
 
 /// The expressions exhausted their shared cost budget; no more are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("validation failed due to running out of cost budget, no further validation rules will be run")]
-pub(in crate::admission) struct Spent;
+pub(in crate::admission) struct BudgetExceeded;
 
 /// State shared by expressions: their inputs, `variables` and the cost budget.
-pub(in crate::admission) struct Round {
+pub(in crate::admission) struct Evaluator {
     shared: Arc<Shared>,
     budget: Meter,
 }
 
 #[derive(Debug)]
 struct Shared {
-    given: Given,
+    given: Activation,
     variables: Arc<[Variable]>,
     /// The values of the variables that have been evaluated.
     values: Vec<OnceLock<Result<Value, Error>>>,
     /// Their cost that has not been charged to the budget yet.
-    owed: AtomicU64,
+    uncharged_cost: AtomicU64,
 }
 
 /// The names visible to one expression.
@@ -51,29 +51,33 @@ struct Computed {
 
 // === impl Round ===
 
-impl Round {
+impl Evaluator {
     /// Starts with no variable evaluated.
-    pub(in crate::admission) fn new(given: Given, variables: &Arc<[Variable]>, budget: Meter) -> Self {
+    pub(in crate::admission) fn new(activation: Activation, variables: &Arc<[Variable]>, budget: Meter) -> Self {
         let values = variables.iter().map(|_| OnceLock::new()).collect();
-        let shared = Shared { given, variables: variables.clone(), values, owed: AtomicU64::new(0) };
+        let shared =
+            Shared { given: activation, variables: variables.clone(), values, uncharged_cost: AtomicU64::new(0) };
         Self { shared: Arc::new(shared), budget }
     }
 
     /// Continues with new inputs and the remaining budget.
-    pub(in crate::admission) fn again(self, given: Given) -> Self {
-        Self::new(given, &self.shared.variables, self.budget)
+    pub(in crate::admission) fn again(self, activation: Activation) -> Self {
+        Self::new(activation, &self.shared.variables, self.budget)
     }
 
     /// The value of an expression, or the error message for the client.
-    pub(in crate::admission) fn value(&mut self, expression: &Compiled) -> Result<Result<Value, String>, Spent> {
+    pub(in crate::admission) fn value(
+        &mut self,
+        expression: &Compiled,
+    ) -> Result<Result<Value, String>, BudgetExceeded> {
         let program = match &expression.program {
             Ok(program) => program,
-            Err(why) => return Ok(Err(format!("compilation error: {why}"))),
+            Err(reason) => return Ok(Err(format!("compilation error: {reason}"))),
         };
         let mut meter = self.shared.given.meter();
         let result = program.evaluate(&self.shared.scope(self.shared.variables.len(), 0), &mut meter);
-        let cost = meter.spent().saturating_add(self.shared.owed.swap(0, Ordering::Relaxed));
-        self.budget.charge(cost).map_err(|_| Spent)?;
+        let cost = meter.spent().saturating_add(self.shared.uncharged_cost.swap(0, Ordering::Relaxed));
+        self.budget.charge(cost).map_err(|_| BudgetExceeded)?;
         Ok(result.map_err(|error| format!("expression '{}' resulted in error: {error}", expression.source)))
     }
 }
@@ -85,26 +89,26 @@ impl Shared {
         Scope { shared: self, computed: Computed { shared: Arc::downgrade(self), known, depth } }
     }
 
-    /// The value of the variable at index `place`.
-    fn variable(self: &Arc<Self>, place: usize, depth: usize) -> Result<Value, Error> {
-        let (Some(variable), Some(value)) = (self.variables.get(place), self.values.get(place)) else {
+    /// The value of the variable at index `index`.
+    fn variable(self: &Arc<Self>, index: usize, depth: usize) -> Result<Value, Error> {
+        let (Some(variable), Some(value)) = (self.variables.get(index), self.values.get(index)) else {
             return Err(Error::no_such_overload());
         };
-        value.get_or_init(|| self.compute(variable, place, depth)).clone()
+        value.get_or_init(|| self.compute(variable, index, depth)).clone()
     }
 
-    fn compute(self: &Arc<Self>, variable: &Variable, place: usize, depth: usize) -> Result<Value, Error> {
-        if depth == NESTED {
+    fn compute(self: &Arc<Self>, variable: &Variable, index: usize, depth: usize) -> Result<Value, Error> {
+        if depth == MAX_NESTING {
             // An error in a variable that is never used is ignored.
-            (0..place).for_each(|earlier| drop(self.variable(earlier, depth + 1)));
+            (0..index).for_each(|earlier| drop(self.variable(earlier, depth + 1)));
         }
-        let failed = |how: &str, why: &dyn std::fmt::Display| {
-            Error::evaluate(format!("composited variable {} fails to {how}: {why}", quote(&variable.name)))
+        let failed = |how: &str, reason: &dyn std::fmt::Display| {
+            Error::evaluate(format!("composited variable {} fails to {how}: {reason}", quote(&variable.name)))
         };
-        let program = variable.expression.program.as_ref().map_err(|why| failed("compile", why))?;
+        let program = variable.expression.program.as_ref().map_err(|reason| failed("compile", reason))?;
         let mut meter = self.given.meter();
-        let value = program.evaluate(&self.scope(place, depth + 1), &mut meter);
-        self.owed.fetch_add(meter.spent(), Ordering::Relaxed);
+        let value = program.evaluate(&self.scope(index, depth + 1), &mut meter);
+        self.uncharged_cost.fetch_add(meter.spent(), Ordering::Relaxed);
         value.map_err(|error| failed("evaluate", &error))
     }
 }
@@ -121,7 +125,7 @@ impl Variables for Scope<'_> {
 impl Fields for Computed {
     fn get(&self, field: &str, _: &mut Meter) -> Option<Result<Value, Error>> {
         let shared = self.shared.upgrade()?;
-        let place = shared.variables.get(..self.known)?.iter().rposition(|variable| variable.name == field)?;
-        Some(shared.variable(place, self.depth))
+        let index = shared.variables.get(..self.known)?.iter().rposition(|variable| variable.name == field)?;
+        Some(shared.variable(index, self.depth))
     }
 }

@@ -7,7 +7,7 @@ use crate::harness::Cluster;
 const MERGE: [(&str, &str); 1] = [("content-type", "application/merge-patch+json")];
 
 #[tokio::test]
-async fn what_is_no_delete_options_deletes_nothing() {
+async fn invalid_delete_options_delete_nothing() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let labels = json!({"k": "v"});
@@ -18,7 +18,7 @@ async fn what_is_no_delete_options_deletes_nothing() {
     let unknown = |kind: &str, version: &str| {
         format!("no kind \"{kind}\" is registered for version \"{version}\" in scheme \"pkg/runtime/scheme.go:111\"")
     };
-    for (body, told) in [
+    for (body, reported) in [
         ("[]", "couldn't get version/kind; json parse error: json: cannot unmarshal array into Go value".to_owned()),
         ("5", "couldn't get version/kind; json parse error: json: cannot unmarshal number into Go value".to_owned()),
         ("x", "couldn't get version/kind; json parse error: invalid character 'x' looking for beginning".to_owned()),
@@ -32,9 +32,9 @@ async fn what_is_no_delete_options_deletes_nothing() {
         (r#"{"propagationPolicy":5}"#, field("number", "DeleteOptions.propagationPolicy", "v1.DeletionPropagation")),
     ] {
         for path in [format!("{maps}/x"), format!("{maps}?labelSelector=k%3Dv")] {
-            let refused = cluster.send("DELETE", &path, &[], body).await;
-            assert_eq!((refused.status, refused.reason().as_str()), (400, "BadRequest"), "{body}: {}", refused.text);
-            assert!(refused.message().starts_with(&told), "{body}: {}", refused.text);
+            let rejected = cluster.send("DELETE", &path, &[], body).await;
+            assert_eq!((rejected.status, rejected.reason().as_str()), (400, "BadRequest"), "{body}: {}", rejected.text);
+            assert!(rejected.message().starts_with(&reported), "{body}: {}", rejected.text);
             assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200, "{body}");
         }
     }
@@ -48,7 +48,7 @@ async fn what_is_no_delete_options_deletes_nothing() {
 }
 
 #[tokio::test]
-async fn a_scale_is_of_the_object_that_it_names() {
+async fn scale_must_name_its_object() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let deployments = "/apis/apps/v1/namespaces/a/deployments";
@@ -57,30 +57,30 @@ async fn a_scale_is_of_the_object_that_it_names() {
         "spec": {"containers": [{"name": "c", "image": "i"}]},
     });
     let spec = json!({"replicas": 3, "selector": {"matchLabels": {"q": "b"}}, "template": template});
-    let made = cluster.post(deployments, &json!({"metadata": {"name": "d"}, "spec": spec})).await;
-    assert_eq!(made.status, 201, "{}", made.text);
+    let created = cluster.post(deployments, &json!({"metadata": {"name": "d"}, "spec": spec})).await;
+    assert_eq!(created.status, 201, "{}", created.text);
     let scale = format!("{deployments}/d/scale");
     let undeterminable = "the name of the object (d based on URL) was undeterminable: name must be provided";
     let other = "the name of the object (e) does not match the name on the URL (d)";
     let elsewhere = "the namespace of the provided object does not match the namespace sent on the request";
-    for (body, told) in [
+    for (body, reported) in [
         (json!({}), undeterminable),
         (Value::Null, undeterminable),
         (json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}}), other),
         (json!({"metadata": {"name": "d", "namespace": "b"}, "spec": {"replicas": 1}}), elsewhere),
     ] {
-        let refused = cluster.put(&scale, &body).await;
-        assert_eq!((refused.status, refused.message().as_str()), (400, told), "{body}: {}", refused.text);
+        let rejected = cluster.put(&scale, &body).await;
+        assert_eq!((rejected.status, rejected.message().as_str()), (400, reported), "{body}: {}", rejected.text);
     }
-    let refused = cluster.merge(&scale, &json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}})).await;
-    assert_eq!((refused.status, refused.message().as_str()), (400, other), "{}", refused.text);
+    let rejected = cluster.merge(&scale, &json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}})).await;
+    assert_eq!((rejected.status, rejected.message().as_str()), (400, other), "{}", rejected.text);
     assert_eq!(cluster.get(&format!("{deployments}/d")).await.json()["spec"]["replicas"], 3);
     let put = cluster.put(&scale, &json!({"metadata": {"name": "d"}, "spec": {"replicas": 2}})).await;
     assert_eq!((put.status, put.json()["spec"]["replicas"].as_i64()), (200, Some(2)), "{}", put.text);
 }
 
 #[tokio::test]
-async fn a_body_is_not_read_for_nobody_nor_for_ever() {
+async fn body_is_read_only_after_authentication_and_with_a_timeout() {
     let cluster = Cluster::start_with(&["--request-timeout=2s"]).await;
     let maps = cluster.namespace("a").await;
     for chunked in [false, true] {
@@ -93,7 +93,7 @@ async fn a_body_is_not_read_for_nobody_nor_for_ever() {
 }
 
 #[tokio::test]
-async fn openapi_comes_compressed_and_plain_alike() {
+async fn openapi_is_the_same_compressed_and_plain() {
     let cluster = Cluster::start().await;
     for path in ["/openapi/v2", "/openapi/v3/apis/apps/v1"] {
         let plain = cluster.get(path).await;
@@ -108,31 +108,31 @@ async fn openapi_comes_compressed_and_plain_alike() {
 }
 
 #[tokio::test]
-async fn a_binding_names_a_node_that_can_be() {
+async fn binding_needs_a_valid_node_name() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let body = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "A_B"}});
-    let refused = cluster.post("/api/v1/namespaces/a/pods/p/binding", &body).await;
-    assert_eq!(refused.status, 500, "{}", refused.text);
-    let told = "target.name: Invalid value: \"A_B\": a lowercase RFC 1123 subdomain must consist of";
-    assert!(refused.message().starts_with(told), "{}", refused.text);
+    let rejected = cluster.post("/api/v1/namespaces/a/pods/p/binding", &body).await;
+    assert_eq!(rejected.status, 500, "{}", rejected.text);
+    let reported = "target.name: Invalid value: \"A_B\": a lowercase RFC 1123 subdomain must consist of";
+    assert!(rejected.message().starts_with(reported), "{}", rejected.text);
 }
 
 #[tokio::test]
-async fn a_namespace_keeps_no_finalizer_that_cannot_be() {
+async fn namespace_rejects_invalid_finalizers() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let body = json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["bad fin"]}});
-    let refused = cluster.put("/api/v1/namespaces/a/finalize", &body).await;
-    assert_eq!((refused.status, refused.reason().as_str()), (422, "Invalid"), "{}", refused.text);
-    let told = "spec.finalizers[0]: Invalid value: \"bad fin\": name part must consist of";
-    assert!(refused.message().contains(told), "{}", refused.text);
-    let kept = cluster.get("/api/v1/namespaces/a").await.json();
-    assert_eq!(kept["spec"]["finalizers"], json!(["kubernetes"]));
+    let rejected = cluster.put("/api/v1/namespaces/a/finalize", &body).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (422, "Invalid"), "{}", rejected.text);
+    let reported = "spec.finalizers[0]: Invalid value: \"bad fin\": name part must consist of";
+    assert!(rejected.message().contains(reported), "{}", rejected.text);
+    let retained = cluster.get("/api/v1/namespaces/a").await.json();
+    assert_eq!(retained["spec"]["finalizers"], json!(["kubernetes"]));
 }
 
 #[tokio::test]
-async fn what_is_no_patch_is_refused() {
+async fn rejects_invalid_patches() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
@@ -140,25 +140,25 @@ async fn what_is_no_patch_is_refused() {
     for form in ["json-patch", "merge-patch", "strategic-merge-patch"] {
         let form = format!("application/{form}+json");
         for body in ["", "garbage", "{"] {
-            let refused = cluster.send("PATCH", &path, &[("content-type", &form)], body).await;
-            assert_eq!((refused.status, refused.message().as_str()), (400, "invalid JSON patch"), "{form} {body}");
+            let rejected = cluster.send("PATCH", &path, &[("content-type", &form)], body).await;
+            assert_eq!((rejected.status, rejected.message().as_str()), (400, "invalid JSON patch"), "{form} {body}");
         }
     }
-    let refused = cluster.send("PATCH", &path, &[("content-type", "application/json")], "{}").await;
-    assert_eq!((refused.status, refused.message().as_str()), (415, "415: Unsupported Media Type"));
+    let rejected = cluster.send("PATCH", &path, &[("content-type", "application/json")], "{}").await;
+    assert_eq!((rejected.status, rejected.message().as_str()), (415, "415: Unsupported Media Type"));
 }
 
 #[tokio::test]
-async fn a_version_is_a_number() {
+async fn resource_version_must_be_a_number() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let parse = "strconv.ParseUint: parsing \"abc\": invalid syntax";
     let invalid = format!("resourceVersion: Invalid value: \"abc\": {parse}");
     for path in [format!("{maps}/x?resourceVersion=abc"), format!("{maps}?watch=1&resourceVersion=abc")] {
-        let refused = cluster.get(&path).await;
-        assert_eq!((refused.status, refused.reason().as_str()), (500, ""), "{path}: {}", refused.text);
-        assert_eq!(refused.message(), invalid);
+        let rejected = cluster.get(&path).await;
+        assert_eq!((rejected.status, rejected.reason().as_str()), (500, ""), "{path}: {}", rejected.text);
+        assert_eq!(rejected.message(), invalid);
     }
     let list = cluster.get(&format!("{maps}?resourceVersion=abc")).await;
     assert_eq!((list.status, list.message()), (400, format!("invalid resource version: {invalid}")));
@@ -171,24 +171,24 @@ async fn a_version_is_a_number() {
 }
 
 #[tokio::test]
-async fn one_space_stands_before_a_token() {
+async fn bearer_token_follows_exactly_one_space() {
     let cluster = Cluster::start().await;
     let token = std::fs::read_to_string(cluster.pki("tokens.csv")).unwrap();
     let token = token.split(',').next().unwrap().trim().to_owned();
-    let asked = async |authorization: String| {
+    let requested = async |authorization: String| {
         cluster.send("GET", "/api/v1/nodes", &[("authorization", &authorization)], "").await.status
     };
-    assert_eq!(asked(format!("Bearer {token}")).await, 200);
-    assert_eq!(asked(format!("Bearer {token} x")).await, 200);
-    assert_eq!(asked(format!("Bearer  {token}")).await, 403);
+    assert_eq!(requested(format!("Bearer {token}")).await, 200);
+    assert_eq!(requested(format!("Bearer {token} x")).await, 200);
+    assert_eq!(requested(format!("Bearer  {token}")).await, 403);
 }
 
 #[tokio::test]
-async fn a_strategic_patch_that_does_not_fit_is_refused() {
+async fn rejects_a_mismatched_strategic_patch() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "v"}})).await;
-    for (patch, shown, why) in [
+    for (patch, rendered, reason) in [
         (json!({"data": 5}), "map[data:5]", "cannot restore map from int64"),
         (json!({"data": [1]}), "map[data:[1]]", "cannot restore map from slice"),
         (json!({"data": {"a": {"b": 1}}}), "map[data:map[a:map[b:1]]]", "unrecognized type: string"),
@@ -199,14 +199,14 @@ async fn a_strategic_patch_that_does_not_fit_is_refused() {
         (json!({"data": {"a": 5}}), "map[data:map[a:5]]", "cannot convert int64 to string"),
     ] {
         let form = [("content-type", "application/strategic-merge-patch+json")];
-        let refused = cluster.send("PATCH", &format!("{maps}/x"), &form, &patch.to_string()).await;
-        assert_eq!(refused.status, 422, "{}", refused.text);
-        assert_eq!(refused.message(), format!(" \"\" is invalid: patch: Invalid value: \"{shown}\": {why}"));
+        let rejected = cluster.send("PATCH", &format!("{maps}/x"), &form, &patch.to_string()).await;
+        assert_eq!(rejected.status, 422, "{}", rejected.text);
+        assert_eq!(rejected.message(), format!(" \"\" is invalid: patch: Invalid value: \"{rendered}\": {reason}"));
     }
 }
 
 #[tokio::test]
-async fn a_create_says_where_and_has_no_version() {
+async fn create_needs_a_namespace_and_no_resource_version() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let object = json!({"metadata": {"name": "x", "namespace": "a"}});
@@ -215,34 +215,34 @@ async fn a_create_says_where_and_has_no_version() {
     let versioned = |version: &str| json!({"metadata": {"name": "x", "resourceVersion": version}});
     let dry = cluster.post(&format!("{maps}?dryRun=All"), &versioned("123")).await;
     assert_eq!((dry.status, dry.version().as_str()), (201, "123"), "{}", dry.text);
-    let refused = cluster.post(&maps, &versioned("123")).await;
-    assert_eq!(refused.status, 500, "{}", refused.text);
-    assert_eq!(refused.message(), "resourceVersion should not be set on objects to be created");
-    let made = cluster.post(&maps, &versioned("abc")).await;
-    assert_eq!(made.status, 201, "{}", made.text);
-    assert!(made.version().parse::<u64>().is_ok(), "{}", made.text);
+    let rejected = cluster.post(&maps, &versioned("123")).await;
+    assert_eq!(rejected.status, 500, "{}", rejected.text);
+    assert_eq!(rejected.message(), "resourceVersion should not be set on objects to be created");
+    let created = cluster.post(&maps, &versioned("abc")).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+    assert!(created.version().parse::<u64>().is_ok(), "{}", created.text);
 }
 
 #[tokio::test]
-async fn what_is_not_there_yet_says_so() {
+async fn logs_and_proxies_report_missing_backends() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let pods = "/api/v1/namespaces/a/pods";
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     for (name, node) in [("u", None), ("s", Some("nowhere"))] {
         let spec = json!({"containers": [{"name": "c", "image": "i"}], "nodeName": node});
-        let made = cluster.post(pods, &json!({"metadata": {"name": name}, "spec": spec})).await;
-        assert_eq!(made.status, 201, "{}", made.text);
+        let created = cluster.post(pods, &json!({"metadata": {"name": name}, "spec": spec})).await;
+        assert_eq!(created.status, 201, "{}", created.text);
     }
     let log = cluster.get(&format!("{pods}/u/log")).await;
     assert_eq!((log.status, log.text.as_str()), (204, ""));
-    for (service, code, told) in [
+    for (service, code, reported) in [
         ("x", 503, "no endpoints available for service \"x\""),
         ("https:x:a", 503, "no endpoints available for service \"x\""),
         ("x:80", 404, "services \"x\" not found"),
     ] {
-        let refused = cluster.get(&format!("/api/v1/namespaces/a/services/{service}/proxy/")).await;
-        assert_eq!((refused.status, refused.message().as_str()), (code, told), "{}", refused.text);
+        let rejected = cluster.get(&format!("/api/v1/namespaces/a/services/{service}/proxy/")).await;
+        assert_eq!((rejected.status, rejected.message().as_str()), (code, reported), "{}", rejected.text);
     }
     let upgrade =
         [("connection", "Upgrade"), ("upgrade", "websocket"), ("sec-websocket-protocol", "v4.channel.k8s.io")];
@@ -250,7 +250,7 @@ async fn what_is_not_there_yet_says_so() {
     let nowhere = "pod u does not have a host assigned";
     let nothing = "you must specify at least 1 of stdin, stdout, stderr";
     let required = "Upgrade request required";
-    for (path, headers, code, told) in [
+    for (path, headers, code, reported) in [
         ("zz/exec?command=a&stdout=1", &closed[..], 404, "pods \"zz\" not found"),
         ("u/exec?command=a&stdout=1", &closed[..], 400, nowhere),
         ("u/exec?command=a&stdout=1", &upgrade[..], 400, nowhere),
@@ -262,8 +262,8 @@ async fn what_is_not_there_yet_says_so() {
         ("s/attach?tty=1&stderr=1", &upgrade[..], 400, nothing),
         ("s/exec?stdout=1", &upgrade[..], 400, "you must specify at least one command for the container"),
     ] {
-        let refused = cluster.send("GET", &format!("{pods}/{path}"), headers, "").await;
-        assert_eq!((refused.status, refused.message().as_str()), (code, told), "{path} {headers:?}");
+        let rejected = cluster.send("GET", &format!("{pods}/{path}"), headers, "").await;
+        assert_eq!((rejected.status, rejected.message().as_str()), (code, reported), "{path} {headers:?}");
     }
     let watch = cluster.send("GET", &format!("{pods}?watch=1"), &upgrade, "").await;
     assert_eq!(watch.status, 403, "{}", watch.text);
@@ -272,19 +272,20 @@ async fn what_is_not_there_yet_says_so() {
 }
 
 #[tokio::test]
-async fn a_timeout_is_a_duration_of_gos() {
+async fn timeout_is_a_go_duration() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    for (text, why) in [("abc", "time: invalid duration \"abc\""), ("5", "time: missing unit in duration \"5\"")] {
-        let refused = cluster.get(&format!("{maps}?timeout={text}")).await;
-        let told = format!("invalid timeout specified in the request URL - {why}");
-        assert_eq!((refused.status, refused.message()), (400, told), "{}", refused.text);
+    for (text, reason) in [("abc", "time: invalid duration \"abc\""), ("5", "time: missing unit in duration \"5\"")] {
+        let rejected = cluster.get(&format!("{maps}?timeout={text}")).await;
+        let reported = format!("invalid timeout specified in the request URL - {reason}");
+        assert_eq!((rejected.status, rejected.message()), (400, reported), "{}", rejected.text);
     }
     assert_eq!(cluster.get(&format!("{maps}?timeout=-5s")).await.status, 200);
     // As upstream's `WithRequestDeadline`, which skips long-running requests.
     assert_eq!(cluster.get(&format!("{maps}?watch=1&timeoutSeconds=1&timeout=abc")).await.status, 200);
     // A token of another format.
-    let refused = cluster.get(&format!("{maps}?continue=eyJ2IjoidjkiLCJydiI6MSwic3RhcnQiOiJ6enoifQ")).await;
-    let told = "invalid continue token: continue key is not valid: server does not recognize this encoded version v9";
-    assert_eq!((refused.status, refused.message().as_str()), (400, told), "{}", refused.text);
+    let rejected = cluster.get(&format!("{maps}?continue=eyJ2IjoidjkiLCJydiI6MSwic3RhcnQiOiJ6enoifQ")).await;
+    let reported =
+        "invalid continue token: continue key is not valid: server does not recognize this encoded version v9";
+    assert_eq!((rejected.status, rejected.message().as_str()), (400, reported), "{}", rejected.text);
 }
