@@ -30,7 +30,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 }
 
 /// Whether the status reflects the policy's current generation.
-fn is_told(policy: &ValidatingAdmissionPolicy) -> bool {
+fn is_status_current(policy: &ValidatingAdmissionPolicy) -> bool {
     let seen = policy.status.as_ref().and_then(|status| status.observed_generation);
     seen.unwrap_or_default() >= policy.metadata.generation.unwrap_or_default()
 }
@@ -65,7 +65,9 @@ fn status(policy: &Value, kinds: &Registry, generation: i64) -> Value {
 #[async_trait::async_trait]
 impl Reconciler for Policies {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let Some(policy) = self.policies.get(key).filter(|policy| !is_told(policy)) else { return Ok(Action::Done) };
+        let Some(policy) = self.policies.get(key).filter(|policy| !is_status_current(policy)) else {
+            return Ok(Action::Done);
+        };
         let generation = policy.metadata.generation.unwrap_or_default();
         let policy = serde_json::to_value(&*policy).unwrap_or_default();
         let kinds = self.kinds(&policy).await?;
@@ -99,13 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_is_looked_at_once_a_change() {
-        let told = [policy(1, None), policy(2, Some(1)), policy(2, Some(2))].map(|policy| is_told(&policy));
-        assert_eq!(told, [false, false, true]);
+    fn a_policy_is_checked_once_per_generation() {
+        let current =
+            [policy(1, None), policy(2, Some(1)), policy(2, Some(2))].map(|policy| is_status_current(&policy));
+        assert_eq!(current, [false, false, true]);
     }
 
     #[test]
-    fn what_does_not_fit_is_said_in_the_status() {
+    fn type_errors_are_reported_in_the_status() {
         let mut policy = serde_json::to_value(policy(1, None)).unwrap();
         let wrong = status(&policy, Registry::builtin(), 1);
         let warning = &wrong["typeChecking"]["expressionWarnings"][0];

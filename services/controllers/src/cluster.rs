@@ -143,7 +143,7 @@ impl Cluster {
         known.filter_map(|shard| Some((*shard, sum(shard)?))).collect()
     }
 
-    // --- in the worker's shards
+    // --- sharded informers
 
     fn sharded<K: Known>(&self) -> Builder<K> {
         self.within_shards(Informer::builder(&self.reader))
@@ -262,7 +262,7 @@ impl Cluster {
         self.sharded().fields(format!("type={}", token_secrets::TYPE)).start(&self.tasks)
     }
 
-    // --- in every worker
+    // --- informers of every worker
 
     /// Nodes without their images, which are most of their size. Never send one in an update.
     pub(crate) fn nodes(&self) -> Informer<Node> {
@@ -280,7 +280,7 @@ impl Cluster {
         self.informers.shared(start)
     }
 
-    // --- where the leader is
+    // --- informers of the leader
 
     fn whole<K: Known>(&self) -> Builder<K> {
         self.within_lead(Informer::builder(&self.reader))

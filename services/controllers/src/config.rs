@@ -9,151 +9,151 @@ use trireme_client::ClientArgs;
 use trireme_service::args::parse_duration;
 use trireme_service::{CommonArgs, ServingArgs};
 
-/// The controller workers of a Trireme cluster.
+/// The controller manager of a Trireme cluster.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "trireme-controllers", version)]
 pub struct Config {
     /// Shared flags.
     #[command(flatten)]
     pub common: CommonArgs,
-    /// The way to the API server.
+    /// API server connection flags.
     #[command(flatten)]
     pub client: ClientArgs,
-    /// Controllers to run: `*` for all that are on by default (not `bootstrap-signer` and `token-cleaner`), `name` for one,
-    /// `-name` for none of it.
+    /// Controllers to run: `*` enables the default ones (all but `bootstrap-signer` and `token-cleaner`), `name` enables
+    /// one, and `-name` disables one.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
     pub controllers: Vec<String>,
-    /// Address, certificate and clients of the pages.
+    /// Address, certificate and authentication of the health and metrics endpoints.
     #[command(flatten)]
     pub serving: ServingArgs,
-    /// Port of the pages; 0: none.
+    /// Port for the health and metrics endpoints; 0 disables them.
     #[arg(long, value_name = "PORT", default_value_t = 10257)]
     pub secure_port: u16,
-    /// Range of pod addresses, from which each node gets its own.
+    /// CIDR range for Pods, from which each node's range is allocated.
     #[arg(long, value_name = "CIDR")]
     pub cluster_cidr: Option<String>,
-    /// Give each node a part of the cluster's range.
+    /// Allocate a Pod CIDR to each node from --cluster-cidr.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = false, action = ArgAction::Set)]
     pub allocate_node_cidrs: bool,
-    /// Size of a node's range.
+    /// Mask size of each node's Pod CIDR.
     #[arg(long, value_name = "BITS", default_value_t = 24)]
     pub node_cidr_mask_size: u8,
-    /// A node that gave no sign of life for this long is not ready.
+    /// How long a node may go without a heartbeat before it is marked not ready.
     #[arg(long, value_name = "DURATION", default_value = "50s", value_parser = parse_duration)]
     pub node_monitor_grace_period: Duration,
-    /// How often nodes are looked at.
+    /// Interval between node health checks.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     pub node_monitor_period: Duration,
-    /// How long a node may take to give its first sign of life.
+    /// How long a new node may take to send its first heartbeat.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
     pub node_startup_grace_period: Duration,
-    /// Nodes a second whose pods are evicted in a zone that is healthy.
+    /// Nodes per second whose Pods are evicted in a healthy zone.
     #[arg(long, value_name = "RATE", default_value_t = 0.1)]
     pub node_eviction_rate: f64,
-    /// The same in a zone that is not, if it is large.
+    /// Nodes per second whose Pods are evicted in a large, unhealthy zone.
     #[arg(long, value_name = "RATE", default_value_t = 0.01)]
     pub secondary_node_eviction_rate: f64,
-    /// A zone of more nodes is large.
+    /// Number of nodes above which a zone counts as large.
     #[arg(long, value_name = "N", default_value_t = 50)]
     pub large_cluster_size_threshold: usize,
-    /// A zone is unhealthy when this part of its nodes is not ready.
+    /// Fraction of not-ready nodes at which a zone is unhealthy.
     #[arg(long, value_name = "RATIO", default_value_t = 0.55)]
     pub unhealthy_zone_threshold: f64,
-    /// So many pods that have ended are kept; 0 or less: all.
+    /// Number of terminated Pods to retain; 0 or less retains all.
     #[arg(long, value_name = "N", default_value_t = 12500, allow_hyphen_values = true)]
     pub terminated_pod_gc_threshold: i64,
-    /// Certificate authority that is published to every namespace.
+    /// CA bundle to publish in every namespace.
     #[arg(long, value_name = "FILE")]
     pub root_ca_file: Option<PathBuf>,
-    /// Certificate of the authority that signs what approved CertificateSigningRequests ask for. Without it, or with an empty
-    /// name, none is signed.
+    /// Certificate of the CA that signs approved CertificateSigningRequests. If unset or empty, no requests are
+    /// signed.
     #[arg(long, value_name = "FILE", requires = "cluster_signing_key_file", value_parser = path_or_empty)]
     pub cluster_signing_cert_file: Option<PathBuf>,
-    /// Its private key: PKCS#1, SEC 1 or PKCS#8.
+    /// Private key of the signing CA: PKCS#1, SEC 1 or PKCS#8.
     #[arg(long, value_name = "FILE", requires = "cluster_signing_cert_file", value_parser = path_or_empty)]
     pub cluster_signing_key_file: Option<PathBuf>,
-    /// How long such certificates are good at most.
+    /// Maximum validity of signed certificates.
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = parse_duration)]
     pub cluster_signing_duration: Duration,
     /// Private key (P-256 or RSA) that signs the tokens of service account token Secrets. Without it, or with an empty name,
     /// such Secrets are not filled in.
     #[arg(long, value_name = "FILE", value_parser = path_or_empty)]
     pub service_account_private_key_file: Option<PathBuf>,
-    /// Range of Service addresses (taken for compatibility: nodes are never given addresses of it).
+    /// CIDR range for Services. Accepted for compatibility and ignored.
     #[arg(long, value_name = "CIDR", hide = true)]
     pub service_cluster_ip_range: Option<String>,
-    /// Name of the cluster (taken for compatibility: only cloud providers use it, and there are none).
+    /// Name of the cluster. Accepted for compatibility and ignored.
     #[arg(long, value_name = "NAME", hide = true)]
     pub cluster_name: Option<String>,
-    /// How often everything is looked at although nothing happened; each controller takes up to twice as long. 0: never.
+    /// Minimum interval between full resyncs; each controller picks up to twice this value. 0 disables resyncs.
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = parse_duration)]
     pub min_resync_period: Duration,
-    /// How often namespaces that go away are looked at.
+    /// Resync interval for terminating namespaces.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     pub namespace_sync_period: Duration,
-    /// How often what namespaces use of their quotas is counted although nothing happened; 0: never.
+    /// Interval between full recalculations of quota usage; 0 disables them.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     pub resource_quota_sync_period: Duration,
     /// The flags of the HorizontalPodAutoscaler controller.
     #[command(flatten)]
     pub autoscaler: crate::autoscaler::Config,
-    /// Reconciles at once, of each controller.
+    /// Number of concurrent reconciles per controller.
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub concurrent_syncs: usize,
-    /// Endpoints in a slice at most.
+    /// Maximum number of endpoints per EndpointSlice.
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub max_endpoints_per_slice: usize,
-    /// Each controller writes as its own service account of kube-system, for which upstream's roles are made.
+    /// Run each controller as its own service account in kube-system, with upstream's roles.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = true, action = ArgAction::Set)]
     pub use_service_account_credentials: bool,
-    /// Work only where a claim is held; without it, this must be the only worker.
+    /// Reconcile only while holding a shard or leader lease. If false, this must be the only worker.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = true, action = ArgAction::Set)]
     pub leader_elect: bool,
-    /// Name of the claims, which are Leases in kube-system: workers of one name share the work.
+    /// Name of the Leases in kube-system. Workers with the same name share the work.
     #[arg(long, value_name = "NAME", default_value = "trireme-controllers")]
     pub leader_elect_resource_name: String,
-    /// One worker does all the work and the others wait, as with kube-controller-manager, instead of sharing it.
+    /// Elect one active worker, as kube-controller-manager does, instead of sharding the work.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = false, action = ArgAction::Set)]
     pub leader_elect_single: bool,
-    /// In how many shards the namespaces are cut. The first worker of a cluster decides it for all.
+    /// Number of shards that namespaces are divided into. The first worker of a cluster sets it for all.
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub shards: u32,
-    /// A worker that gave no sign of life for this long loses its claim.
+    /// How long a worker may go without renewing before it loses its shard lease.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     pub claim_duration: Duration,
-    /// A reaction to something older is a trace of its own.
+    /// Maximum age of a change whose trace a reconcile continues; older changes start a new trace.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     pub trace_window: Duration,
 }
 
-/// Controllers that run only where they are named.
-const ON_REQUEST: [&str; 2] = ["bootstrap-signer", "token-cleaner"];
-/// How often a kubelet with the usual flags renews its Lease.
-const RENEWAL: Duration = Duration::from_secs(10);
+/// Controllers that run only if they are named.
+const DISABLED_BY_DEFAULT: [&str; 2] = ["bootstrap-signer", "token-cleaner"];
+/// The default interval between a kubelet's Lease renewals.
+const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Config {
-    /// What may be set wrong, though it can be done.
-    pub(crate) fn doubt(&self) -> Option<String> {
+    /// A warning about a valid but risky configuration.
+    pub(crate) fn warning(&self) -> Option<String> {
         let grace = self.node_monitor_grace_period;
-        (grace < RENEWAL * 2).then(|| {
+        (grace < LEASE_RENEW_INTERVAL * 2).then(|| {
             format!(
-                "--node-monitor-grace-period={grace:?} is short: kubelets renew their Leases every {RENEWAL:?} unless \
-                 they are told otherwise (--node-lease-duration-seconds), so that one late renewal makes a node not ready"
+                "--node-monitor-grace-period={grace:?} is short: kubelets renew their Leases every {LEASE_RENEW_INTERVAL:?} by \
+                 default (see --node-lease-duration-seconds), so one late renewal marks a node not ready"
             )
         })
     }
 
-    /// How often a controller looks at everything: as upstream's reflectors not all at the same time.
+    /// A controller's resync period, with jitter as in upstream's reflectors.
     pub(crate) fn resync_period(&self) -> Option<Duration> {
-        let least = self.min_resync_period;
-        (!least.is_zero()).then(|| least.mul_f64(rand::random_range(1.0..2.0)))
+        let min = self.min_resync_period;
+        (!min.is_zero()).then(|| min.mul_f64(rand::random_range(1.0..2.0)))
     }
 
-    /// Certificate and key of the authority that signs, if there is one. kubeadm names empty files where it is kept elsewhere.
+    /// The signing CA's certificate and key, if any. With an external CA, kubeadm passes empty paths.
     pub(crate) fn signing_files(&self) -> Option<(&Path, &Path)> {
         let (certificate, key) =
             (self.cluster_signing_cert_file.as_deref()?, self.cluster_signing_key_file.as_deref()?);
@@ -166,34 +166,34 @@ impl Config {
         self.service_account_private_key_file.as_deref().filter(|file| !file.as_os_str().is_empty())
     }
 
-    /// What this worker does, the same for all that do the same.
+    /// The controller selection in a canonical form, for comparing workers.
     pub(crate) fn list(&self) -> String {
-        let left_out = [
+        let disabled = [
             (self.root_ca_file.is_none(), "-root-ca-certificate-publisher"),
             (self.signing_files().is_none(), "-certificatesigningrequest-signing"),
             (!self.allocate_node_cidrs, "-nodeipam"),
             (self.token_key_file().is_none(), "-serviceaccount-token"),
         ];
-        let left_out = left_out.iter().filter(|(is, _)| *is).map(|(_, name)| *name);
-        let mut all: Vec<&str> = self.controllers.iter().map(String::as_str).chain(left_out).collect();
+        let disabled = disabled.iter().filter(|(is, _)| *is).map(|(_, name)| *name);
+        let mut all: Vec<&str> = self.controllers.iter().map(String::as_str).chain(disabled).collect();
         all.sort_unstable();
         all.dedup();
         all.join(",")
     }
 
-    /// Whether a controller of this name runs.
+    /// Whether the named controller is enabled.
     #[must_use]
     pub fn enabled(&self, name: &str) -> bool {
-        let is_it = |entry: &str| crate::catalog::resolve(entry) == Some(name);
-        if self.controllers.iter().filter_map(|entry| entry.strip_prefix('-')).any(is_it) {
+        let matches = |entry: &str| crate::catalog::resolve(entry) == Some(name);
+        if self.controllers.iter().filter_map(|entry| entry.strip_prefix('-')).any(matches) {
             return false;
         }
-        let by_default = !ON_REQUEST.contains(&name);
-        self.controllers.iter().any(|entry| (entry == "*" && by_default) || is_it(entry))
+        let by_default = !DISABLED_BY_DEFAULT.contains(&name);
+        self.controllers.iter().any(|entry| (entry == "*" && by_default) || matches(entry))
     }
 }
 
-/// An empty name is one, too.
+/// Unlike clap's default parser, accepts an empty path.
 fn path_or_empty(text: &str) -> Result<PathBuf, Infallible> {
     Ok(PathBuf::from(text))
 }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn upstreams_flags_are_taken() {
+    fn upstream_flags_are_accepted() {
         let config =
             parse(&["--allocate-node-cidrs=true", "--cluster-cidr=10.244.0.0/16", "--node-monitor-grace-period=40s"]);
         assert!(config.allocate_node_cidrs && config.leader_elect);
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(parse(&[]).node_monitor_grace_period, Duration::from_secs(50));
     }
 
-    /// As `getControllerManagerCommand` of kubeadm 1.37 writes them.
+    /// The flags from `getControllerManagerCommand` in kubeadm 1.37.
     const KUBEADM: [&str; 17] = [
         "--allocate-node-cidrs=true",
         "--authentication-kubeconfig=/etc/kubernetes/controller-manager.conf",
@@ -238,7 +238,7 @@ mod tests {
     ];
 
     #[test]
-    fn kubeadms_flags_are_taken() {
+    fn kubeadm_flags_are_accepted() {
         let config = parse(&KUBEADM);
         assert!(config.serving.delegation.is_asked_for());
         assert!(config.serving.delegation.requestheader_client_ca_file.is_some());
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_that_is_kept_elsewhere_signs_nothing() {
+    fn empty_signing_paths_disable_signing() {
         let config = parse(&["--cluster-signing-cert-file=", "--cluster-signing-key-file="]);
         assert_eq!(config.signing_files(), None);
         assert_eq!(config.list(), parse(&[]).list());
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_that_do_the_same_say_the_same() {
+    fn equivalent_controller_lists_are_equal() {
         let list = |flags: &[&str]| parse(flags).list();
         assert_eq!(list(&["--controllers=*,-ttl,-podgc"]), list(&["--controllers=-podgc,*,-ttl"]));
         assert_ne!(list(&[]), list(&["--controllers=deployment"]));
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_looked_at_seldom_and_not_at_once() {
+    fn resync_period_is_jittered() {
         let hours = |flags: &[&str]| parse(flags).resync_period().map(|period| period.as_secs() / 3600);
         assert!((0..100).all(|_| hours(&[]).is_some_and(|hours| (12..24).contains(&hours))));
         assert_ne!(parse(&[]).resync_period(), parse(&[]).resync_period());
@@ -287,9 +287,9 @@ mod tests {
     }
 
     #[test]
-    fn a_grace_that_one_late_renewal_uses_up_is_doubted() {
-        assert_eq!(parse(&[]).doubt(), None);
-        assert_eq!(parse(&["--node-monitor-grace-period=20s"]).doubt(), None);
-        assert!(parse(&["--node-monitor-grace-period=19s"]).doubt().is_some_and(|doubt| doubt.contains("=19s")));
+    fn a_short_grace_period_causes_a_warning() {
+        assert_eq!(parse(&[]).warning(), None);
+        assert_eq!(parse(&["--node-monitor-grace-period=20s"]).warning(), None);
+        assert!(parse(&["--node-monitor-grace-period=19s"]).warning().is_some_and(|warning| warning.contains("=19s")));
     }
 }

@@ -11,13 +11,13 @@ use trireme_service::pages::{self, Page};
 use crate::Config;
 
 /// How often each shard's objects are counted, for balancing.
-const COUNT: Duration = Duration::from_secs(2);
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// While counts change quickly, the last stable ones are reported for up to this long. The worker that counted later
 /// would seem to have more, and a moved shard would wait behind its new worker's backlog. A steady rate becomes stable
 /// much sooner, so this limit applies only to constant churn.
-const STORM: Duration = Duration::from_secs(600);
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(600);
 /// Counts are stable when they change by at most one part in this many.
-const QUIET: u64 = 100;
+const STABLE_DIVISOR: u64 = 100;
 
 /// A worker's two leases.
 #[derive(Debug, Clone)]
@@ -42,21 +42,21 @@ impl Leases {
     }
 
     /// Serves the assignment at `/debug/shards`.
-    pub(crate) fn show(&self, pages: &pages::Own) {
-        let claims = self.clone();
+    pub(crate) fn serve_debug_endpoint(&self, pages: &pages::Own) {
+        let leases = self.clone();
         pages.add("shards", move || {
-            let all: [Overview; 2] = [claims.shards.overview(), claims.leader.overview()];
+            let all: [Overview; 2] = [leases.shards.overview(), leases.leader.overview()];
             Page::json(&all)
         });
     }
 
     /// Reports this worker's object counts to the others, until dropped.
-    pub(crate) async fn weigh(self, count: impl Fn() -> BTreeMap<u32, u64>) {
-        let mut calm = WeightFilter { before: 0, told: Instant::now() };
+    pub(crate) async fn report_weights(self, count: impl Fn() -> BTreeMap<u32, u64>) {
+        let mut filter = WeightFilter { before: 0, last_report: Instant::now() };
         loop {
-            tokio::time::sleep(COUNT).await;
+            tokio::time::sleep(COUNT_INTERVAL).await;
             let counted = count();
-            if calm.tells(counted.values().sum(), Instant::now()) {
+            if filter.should_report(counted.values().sum(), Instant::now()) {
                 self.shards.weigh(counted);
             }
         }
@@ -66,18 +66,18 @@ impl Leases {
 /// Decides which counts are reported.
 struct WeightFilter {
     before: u64,
-    told: Instant,
+    last_report: Instant,
 }
 
 impl WeightFilter {
     /// Whether to report this count: it is stable, or none has been for too long.
-    fn tells(&mut self, total: u64, now: Instant) -> bool {
-        let is_quiet = total.abs_diff(std::mem::replace(&mut self.before, total)) <= total / QUIET;
-        let tells = is_quiet || now.duration_since(self.told) > STORM;
-        if tells {
-            self.told = now;
+    fn should_report(&mut self, total: u64, now: Instant) -> bool {
+        let is_stable = total.abs_diff(std::mem::replace(&mut self.before, total)) <= total / STABLE_DIVISOR;
+        let should_report = is_stable || now.duration_since(self.last_report) > MAX_REPORT_DELAY;
+        if should_report {
+            self.last_report = now;
         }
-        tells
+        should_report
     }
 }
 
@@ -86,17 +86,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_in_a_storm_are_not_told_until_it_lasts() {
-        let begun = Instant::now();
-        let mut calm = WeightFilter { before: 1000, told: begun };
-        let mut tells = |total, seconds| calm.tells(total, begun + Duration::from_secs(seconds));
-        assert!(tells(1010, 2));
+    fn unstable_counts_are_reported_only_after_the_maximum_delay() {
+        let start = Instant::now();
+        let mut filter = WeightFilter { before: 1000, last_report: start };
+        let mut should_report = |total, seconds| filter.should_report(total, start + Duration::from_secs(seconds));
+        assert!(should_report(1010, 2));
         // A worker that creates a Pod for each of 500 Deployments.
-        assert!((2..31).all(|look| !tells(1010 + 27 * (look - 1), 2 * look)));
-        assert!(!tells(1820, 62) && tells(1830, 64));
-        // Hundreds come and go.
-        let mut restless = |seconds: u64| tells(if seconds.is_multiple_of(4) { 1800 } else { 2300 }, seconds);
-        assert!((33..333).all(|look| !restless(2 * look)));
-        assert!(restless(666) && !restless(668));
+        assert!((2..31).all(|tick| !should_report(1010 + 27 * (tick - 1), 2 * tick)));
+        assert!(!should_report(1820, 62) && should_report(1830, 64));
+        // Constant churn of hundreds of objects.
+        let mut churning = |seconds: u64| should_report(if seconds.is_multiple_of(4) { 1800 } else { 2300 }, seconds);
+        assert!((33..333).all(|tick| !churning(2 * tick)));
+        assert!(churning(666) && !churning(668));
     }
 }

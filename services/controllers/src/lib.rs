@@ -72,8 +72,8 @@ const COMPONENT: &str = "kube-controller-manager";
 /// # Errors
 /// The flags contradict each other, a file cannot be read, or the port is in use.
 pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
-    if let Some(doubt) = config.doubt() {
-        tracing::warn!("{doubt}");
+    if let Some(warning) = config.warning() {
+        tracing::warn!("{warning}");
     }
     // A warning and not an error, since Kubernetes has controllers that Trireme lacks.
     for name in catalog::unknown(&config.controllers) {
@@ -91,9 +91,9 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     let accounts = config.use_service_account_credentials.then(|| client.service_accounts()).transpose()?;
     let cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), leases.clone());
     if let Some(leases) = leases {
-        leases.show(&context.pages);
+        leases.serve_debug_endpoint(&context.pages);
         let counted = cluster.clone();
-        tasks.spawn("weigh", leases.weigh(move || counted.weights()));
+        tasks.spawn("weigh", leases.report_weights(move || counted.weights()));
     }
     for (name, controller) in start(&cluster, workers)? {
         tasks.spawn(name, controller);
@@ -143,7 +143,7 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     add("taint-eviction", "node-controller", workers, &nodes::tolerations::controller);
     add("podgc", "pod-garbage-collector", workers, &nodes::pod_gc::orphans);
     if config.terminated_pod_gc_threshold > 0 {
-        add("podgc", "pod-garbage-collector", 1, &nodes::pod_gc::ended);
+        add("podgc", "pod-garbage-collector", 1, &nodes::pod_gc::terminated);
     }
     add("ttl", "ttl-controller", 1, &nodes::ttl::controller);
     let policies = "validatingadmissionpolicy-status";
@@ -161,8 +161,8 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     add("certificatesigningrequest-approving", account, workers, &certificates::approver::controller);
     add("certificatesigningrequest-cleaner", account, 1, &certificates::cleaner::controller);
     if let Some((certificate, key)) = config.signing_files() {
-        let longest = config.cluster_signing_duration;
-        let signing = Signing { certificate: certificate.to_owned(), key: key.to_owned(), longest };
+        let max_duration = config.cluster_signing_duration;
+        let signing = Signing { certificate: certificate.to_owned(), key: key.to_owned(), max_duration };
         // Fail at startup, and not when the first request is approved.
         trireme_pki::Authority::load(certificate, key).context("--cluster-signing-cert-file")?;
         let make = move |cluster: &Cluster| certificates::signer::controller(cluster, signing.clone());

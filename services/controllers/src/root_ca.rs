@@ -19,20 +19,20 @@ const DESCRIBED: &str = "Contains a CA bundle that can be used to verify the kub
 
 struct RootCas {
     client: Client,
-    authority: String,
+    ca_bundle: String,
     namespaces: Store<Namespace>,
     maps: Store<ConfigMap>,
 }
 
 /// Builds the controller and its reconciler.
-pub(crate) fn controller(cluster: &Cluster, authority: String) -> (Controller, Arc<dyn Reconciler>) {
+pub(crate) fn controller(cluster: &Cluster, ca_bundle: String) -> (Controller, Arc<dyn Reconciler>) {
     let (namespaces, maps) = (cluster.namespaces(), cluster.root_cas());
     let controller = cluster
         .controller(NAME)
         .watch(&namespaces, |namespace| vec![namespace.key()])
         .watch(&maps, |map| vec![ObjectKey::cluster(map.key().namespace)]);
     let reconciler =
-        RootCas { client: cluster.client.clone(), authority, namespaces: namespaces.store(), maps: maps.store() };
+        RootCas { client: cluster.client.clone(), ca_bundle, namespaces: namespaces.store(), maps: maps.store() };
     (controller, Arc::new(reconciler))
 }
 
@@ -43,7 +43,7 @@ impl Reconciler for RootCas {
             return Ok(Action::Done);
         }
         let api = self.client.namespaced::<ConfigMap>(&key.name);
-        let data = Some(BTreeMap::from([("ca.crt".to_owned(), self.authority.clone())]));
+        let data = Some(BTreeMap::from([("ca.crt".to_owned(), self.ca_bundle.clone())]));
         let Some(existing) = self.maps.find(&key.name, CONFIG_MAP) else {
             let map = ConfigMap {
                 metadata: ObjectMeta {

@@ -8,7 +8,7 @@ use k8s_openapi::api::autoscaling::v2::{HPAScalingPolicy, HPAScalingRules, Horiz
 use super::status::Condition;
 
 /// The longest stabilization window and policy period that the API accepts.
-const LONGEST_WINDOW: Duration = Duration::from_secs(3600);
+const MAX_WINDOW: Duration = Duration::from_secs(3600);
 
 /// An autoscaler's recent recommendations and changes of scale.
 #[derive(Debug, Clone, Default)]
@@ -24,14 +24,14 @@ pub(super) struct Decision {
 }
 
 impl History {
-    /// Without knowledge of the past, the current count stands for it. A worker that takes over an autoscaler therefore waits for a
+    /// Without knowledge of the past, the current count is used instead. A worker that takes over an autoscaler therefore waits for a
     /// whole window before it scales down.
     pub(super) fn starting_at(now: Timestamp, replicas: i32) -> Self {
         Self { recommendations: vec![(now, replicas)], changes: Vec::new() }
     }
 
     pub(super) fn record_change(&mut self, now: Timestamp, from: i32, to: i32) {
-        self.changes.retain(|(at, _)| is_recent(*at, now, LONGEST_WINDOW));
+        self.changes.retain(|(at, _)| is_recent(*at, now, MAX_WINDOW));
         self.changes.push((now, to.saturating_sub(from)));
     }
 

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_computed_names_the_cause() {
+    fn errors_name_their_cause() {
         let (workload, samples) = workload(&[Ready(1)]);
         let error = |resource, container| {
             workload.per_pod(&samples, Goal::Utilization { percent: 50, resource, container }, false).unwrap_err()

@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_until_it_expires() {
+    fn a_token_is_valid_until_it_expires() {
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
         let left = |end: &str| left(&token("t", &[("expiration", end)]), now);
         assert_eq!(left(""), None);

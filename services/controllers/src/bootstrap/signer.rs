@@ -99,7 +99,7 @@ mod tests {
 
     /// Upstream's own examples (`cluster-bootstrap/token/jws`).
     #[test]
-    fn signatures_are_upstreams() {
+    fn signatures_match_upstream() {
         let header = "eyJhbGciOiJIUzI1NiIsImtpZCI6Impvc2h1YSJ9";
         let (content, secret) =
             ("Hello from the other side. I must have called a thousand times.", "my voice is my passcode");
@@ -111,21 +111,21 @@ mod tests {
     }
 
     #[test]
-    fn each_token_that_may_signs_and_no_other_signature_stays() {
+    fn signing_tokens_sign_and_stale_signatures_are_removed() {
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
-        let made = |id: &str, change: (&str, &str)| {
+        let new_token = |id: &str, change: (&str, &str)| {
             let mut data =
                 BTreeMap::from([("token-id", id), ("token-secret", "s"), ("usage-bootstrap-signing", "true")]);
             data.insert(change.0, change.1);
             token(&format!("bootstrap-token-{id}"), &data.into_iter().collect::<Vec<_>>())
         };
         let tokens = [
-            made("aaaaaa", ("expiration", "2026-01-02T00:00:00Z")),
-            made("bbbbbb", ("expiration", "2025-01-02T00:00:00Z")),
-            made("cccccc", ("usage-bootstrap-signing", "false")),
-            made("dddddd", ("token-id", "aaaaaa")),
-            made("eeeeee", ("token-secret", "")),
-            made("long-id", ("a", "b")),
+            new_token("aaaaaa", ("expiration", "2026-01-02T00:00:00Z")),
+            new_token("bbbbbb", ("expiration", "2025-01-02T00:00:00Z")),
+            new_token("cccccc", ("usage-bootstrap-signing", "false")),
+            new_token("dddddd", ("token-id", "aaaaaa")),
+            new_token("eeeeee", ("token-secret", "")),
+            new_token("long-id", ("a", "b")),
         ];
         let data =
             |keys: &[&str]| keys.iter().map(|key| ((*key).to_owned(), "x".to_owned())).collect::<BTreeMap<_, _>>();

@@ -56,7 +56,7 @@ impl Reconciler for Approver {
         let spec = &request.spec;
         let Some(signer) = Signer::named(&spec.signer_name).filter(|_| !is_decided) else { return Ok(Action::Done) };
         let asked = Request::parse(&spec.request.0).map_err(ReconcileError::other)?;
-        if signer.objection(&asked, spec.usages.as_deref().unwrap_or_default()).is_some() {
+        if signer.violation(&asked, spec.usages.as_deref().unwrap_or_default()).is_some() {
             return Ok(Action::Done);
         }
         let is_own = spec.username.as_deref() == Some(asked.common_name.as_str());

@@ -13,8 +13,8 @@ use super::{APPROVED, DENIED, FAILED, condition, is_issued};
 use crate::cluster::Cluster;
 
 const NAME: &str = "certificatesigningrequest-cleaner";
-const ANSWERED: SignedDuration = SignedDuration::from_hours(1);
-const PENDING: SignedDuration = SignedDuration::from_hours(24);
+const DECIDED_TTL: SignedDuration = SignedDuration::from_hours(1);
+const PENDING_TTL: SignedDuration = SignedDuration::from_hours(24);
 
 struct Cleaner {
     client: Client,
@@ -33,13 +33,13 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 
 /// When to delete the request, or `None` while it may still be signed.
 fn end(request: &CertificateSigningRequest) -> Option<Timestamp> {
-    let made = request.metadata.creation_timestamp.as_ref()?.0;
+    let created = request.metadata.creation_timestamp.as_ref()?.0;
     let approved = condition(request, APPROVED).filter(|_| is_issued(request));
-    let answer = approved.or_else(|| condition(request, DENIED)).or_else(|| condition(request, FAILED));
+    let decision = approved.or_else(|| condition(request, DENIED)).or_else(|| condition(request, FAILED));
     let has_none = request.status.as_ref().is_none_or(|status| status.conditions.iter().flatten().next().is_none());
-    let (since, time) = match answer {
-        Some(answer) => (answer.last_update_time.as_ref().map_or(made, |time| time.0), ANSWERED),
-        None if has_none => (made, PENDING),
+    let (since, time) = match decision {
+        Some(decision) => (decision.last_update_time.as_ref().map_or(created, |time| time.0), DECIDED_TTL),
+        None if has_none => (created, PENDING_TTL),
         None => return None,
     };
     since.checked_add(time).ok()
@@ -68,7 +68,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn a_request_is_kept_until_it_is_over() {
+    fn a_request_is_retained_until_it_expires() {
         let end = |status: Value| {
             let request = json!({
                 "metadata": {"name": "r", "creationTimestamp": "2026-01-01T00:00:00Z"},
@@ -81,7 +81,7 @@ mod tests {
         for kind in [DENIED, FAILED] {
             assert_eq!(end(json!({"conditions": at_noon(kind)})).unwrap(), "2026-01-01T13:00:00Z");
         }
-        // Its signer may take its time.
+        // Signing may take a while.
         assert_eq!(end(json!({"conditions": at_noon(APPROVED)})), None);
         let issued = json!({"conditions": at_noon(APPROVED), "certificate": "YQ=="});
         assert_eq!(end(issued).unwrap(), "2026-01-01T13:00:00Z");

@@ -13,7 +13,7 @@ use trireme_client::{
 use crate::cluster::Cluster;
 
 const NAME: &str = "podcertificaterequest-cleaner";
-const KEPT: SignedDuration = SignedDuration::from_mins(15);
+const TTL: SignedDuration = SignedDuration::from_mins(15);
 
 struct Cleaner {
     client: Client,
@@ -33,9 +33,9 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 
 /// The time until the request is deleted.
 fn left(request: &MetaObject, now: Timestamp) -> Duration {
-    let made = request.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
+    let created = request.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
     // An expired request has a negative remainder.
-    Duration::try_from(KEPT - now.duration_since(made)).unwrap_or_default()
+    Duration::try_from(TTL - now.duration_since(created)).unwrap_or_default()
 }
 
 #[async_trait::async_trait]
@@ -60,7 +60,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_request_is_kept_for_a_quarter_of_an_hour() {
+    fn a_request_is_retained_for_15_minutes() {
         let metadata = json!({"metadata": {"name": "r", "creationTimestamp": "2026-01-01T00:00:00Z"}});
         let request: MetaObject = serde_json::from_value(metadata).unwrap();
         let left = |at: &str| left(&request, at.parse().unwrap());

@@ -35,7 +35,7 @@ impl Signer {
     }
 
     /// The reason to reject the request, if any.
-    pub(super) fn objection(self, request: &Request, usages: &[String]) -> Option<String> {
+    pub(super) fn violation(self, request: &Request, usages: &[String]) -> Option<String> {
         match self {
             Self::Client => client(usages),
             Self::KubeletClient => not_the_group(request)
@@ -59,8 +59,8 @@ fn client(usages: &[String]) -> Option<String> {
     if let Some(usage) = other {
         return Some(format!("invalid usage for client certificate: {usage}"));
     }
-    let is_there = usages.iter().any(|usage| usage == WANTED);
-    (!is_there).then(|| format!("missing required usage for client certificate: {WANTED}"))
+    let is_present = usages.iter().any(|usage| usage == WANTED);
+    (!is_present).then(|| format!("missing required usage for client certificate: {WANTED}"))
 }
 
 fn not_the_group(request: &Request) -> Option<&'static str> {
@@ -80,24 +80,24 @@ fn nowhere(request: &Request) -> Option<&'static str> {
 
 /// Rejects the alternative names that a kubelet may not have, in upstream's order.
 fn unwanted(request: &Request, may_have_hosts: bool) -> Option<&'static str> {
-    let objections = request.names.iter().filter_map(|name| match name {
+    let violations = request.names.iter().filter_map(|name| match name {
         Name::Dns(_) | Name::Address(_) if may_have_hosts => None,
         Name::Dns(_) => Some((0, "DNS subjectAltNames are not allowed")),
         Name::Email(_) => Some((1, "Email subjectAltNames are not allowed")),
         Name::Address(_) => Some((2, "IP subjectAltNames are not allowed")),
         Name::Uri(_) => Some((3, "URI subjectAltNames are not allowed")),
     });
-    objections.min().map(|(_, objection)| objection)
+    violations.min().map(|(_, violation)| violation)
 }
 
 /// Kubelets must request exactly these usages. Only RSA keys have key encipherment.
 fn other_usages(usages: &[String], purpose: &str) -> Option<String> {
     let mut wanted = BTreeSet::from([SIGNATURE, ENCIPHERMENT, purpose]);
-    let asked: BTreeSet<&str> = usages.iter().map(String::as_str).collect();
+    let requested: BTreeSet<&str> = usages.iter().map(String::as_str).collect();
     let all = wanted.iter().copied().collect::<Vec<_>>().join(" ");
-    let is_all = asked == wanted;
+    let is_all = requested == wanted;
     wanted.remove(ENCIPHERMENT);
-    (!is_all && asked != wanted).then(|| format!("usages did not match [{all}]"))
+    (!is_all && requested != wanted).then(|| format!("usages did not match [{all}]"))
 }
 
 #[cfg(test)]
@@ -142,27 +142,27 @@ AMMuwQ13TedI
 -----END CERTIFICATE REQUEST-----
 ";
 
-    fn objection(signer: &str, request: &str, usages: &[&str]) -> Option<String> {
+    fn violation(signer: &str, request: &str, usages: &[&str]) -> Option<String> {
         let request = Request::parse(request.as_bytes()).unwrap();
         let usages: Vec<String> = usages.iter().map(|usage| (*usage).to_owned()).collect();
-        Signer::named(&format!("kubernetes.io/{signer}")).unwrap().objection(&request, &usages)
+        Signer::named(&format!("kubernetes.io/{signer}")).unwrap().violation(&request, &usages)
     }
 
     #[test]
     fn clients_get_certificates_for_clients() {
-        let client = |usages: &[&str]| objection("kube-apiserver-client", NODE, usages);
+        let client = |usages: &[&str]| violation("kube-apiserver-client", NODE, usages);
         assert_eq!(client(&["client auth"]), None);
         assert_eq!(client(&["key encipherment", "client auth", "digital signature"]), None);
-        // As the situation `csr-wrong-usage` was recorded.
+        // Matches the recorded scenario `csr-wrong-usage`.
         assert_eq!(client(&["server auth"]).unwrap(), "invalid usage for client certificate: server auth");
         let missing = "missing required usage for client certificate: client auth";
         assert_eq!(client(&["digital signature"]).unwrap(), missing);
     }
 
     #[test]
-    fn kubelets_get_what_they_need_and_nothing_else() {
-        let client = |request, usages: &[&str]| objection("kube-apiserver-client-kubelet", request, usages);
-        let serving = |request, usages: &[&str]| objection("kubelet-serving", request, usages);
+    fn kubelet_requests_are_validated_strictly() {
+        let client = |request, usages: &[&str]| violation("kube-apiserver-client-kubelet", request, usages);
+        let serving = |request, usages: &[&str]| violation("kubelet-serving", request, usages);
         let (to_servers, to_clients) =
             (["key encipherment", "digital signature", "client auth"], ["digital signature", "server auth"]);
         assert_eq!(client(NODE, &to_servers), None);

@@ -17,14 +17,14 @@ use crate::cluster::Cluster;
 
 const NAME: &str = "certificatesigningrequest-signing";
 /// The minimum validity of a certificate.
-const SHORTEST: Duration = Duration::from_secs(600);
+const MIN_DURATION: Duration = Duration::from_secs(600);
 
 /// The CA's files, and the maximum validity.
 #[derive(Debug, Clone)]
 pub(crate) struct Signing {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
-    pub(crate) longest: Duration,
+    pub(crate) max_duration: Duration,
 }
 
 struct CsrSigner {
@@ -50,7 +50,7 @@ impl Reconciler for CsrSigner {
         let is_wanted = condition(&request, APPROVED).is_some() && condition(&request, FAILED).is_none();
         let signer = Signer::named(&request.spec.signer_name).filter(|_| is_wanted && !is_issued(&request));
         let Some(signer) = signer else { return Ok(Action::Done) };
-        let signed = self.answer(signer, &request).map_err(ReconcileError::other)?;
+        let signed = self.sign_request(signer, &request).map_err(ReconcileError::other)?;
         self.client.api::<CertificateSigningRequest>().update_status(&PostParams::default(), &signed).await?;
         Ok(Action::Done)
     }
@@ -58,36 +58,42 @@ impl Reconciler for CsrSigner {
 
 impl CsrSigner {
     /// The request with its certificate, or with a Failed condition.
-    fn answer(
+    fn sign_request(
         &self,
         signer: Signer,
         request: &CertificateSigningRequest,
     ) -> Result<CertificateSigningRequest, trireme_pki::Error> {
-        let (spec, asked) = (&request.spec, Request::parse(&request.spec.request.0)?);
+        let (spec, requested) = (&request.spec, Request::parse(&request.spec.request.0)?);
         let usages = spec.usages.as_deref().unwrap_or_default();
-        if let Some(why) = signer.objection(&asked, usages) {
-            return Ok(with_condition(request, FAILED, "SignerValidationFailure", why, self.clock.now_seconds()));
+        if let Some(violation_text) = signer.violation(&requested, usages) {
+            return Ok(with_condition(
+                request,
+                FAILED,
+                "SignerValidationFailure",
+                violation_text,
+                self.clock.now_seconds(),
+            ));
         }
-        let has = |usage: &str| usages.iter().any(|asked| asked == usage);
+        let has = |usage: &str| usages.iter().any(|requested| requested == usage);
         let terms = Terms {
             usage: signer.usage(),
             signs: has("digital signature"),
             enciphers: has("key encipherment"),
-            lasts: lasts(spec.expiration_seconds, self.signing.longest),
+            lasts: validity(spec.expiration_seconds, self.signing.max_duration),
         };
         // Loaded each time, since the CA may have been renewed.
         let authority = Authority::load(&self.signing.certificate, &self.signing.key)?;
         let mut signed = request.clone();
-        let certificate = authority.sign(&asked, &terms)?.into_bytes();
+        let certificate = authority.sign(&requested, &terms)?.into_bytes();
         signed.status.get_or_insert_default().certificate = Some(ByteString(certificate));
         Ok(signed)
     }
 }
 
 /// The validity for a request of this many seconds.
-fn lasts(asked: Option<i32>, longest: Duration) -> Duration {
-    let asked = asked.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
-    asked.map_or(longest, |asked| asked.max(SHORTEST).min(longest))
+fn validity(requested: Option<i32>, max_duration: Duration) -> Duration {
+    let requested = requested.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
+    requested.map_or(max_duration, |requested| requested.max(MIN_DURATION).min(max_duration))
 }
 
 #[cfg(test)]
@@ -95,11 +101,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_lasts_as_long_as_asked_within_bounds() {
+    fn the_requested_validity_is_clamped() {
         let (hour, year) = (Duration::from_secs(3600), Duration::from_secs(8760 * 3600));
-        assert_eq!(lasts(None, year), year);
-        assert_eq!(lasts(Some(3600), year), hour);
-        assert_eq!(lasts(Some(1), year), SHORTEST);
-        assert_eq!(lasts(Some(i32::MAX), year), year);
+        assert_eq!(validity(None, year), year);
+        assert_eq!(validity(Some(3600), year), hour);
+        assert_eq!(validity(Some(1), year), MIN_DURATION);
+        assert_eq!(validity(Some(i32::MAX), year), year);
     }
 }

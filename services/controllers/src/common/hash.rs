@@ -16,8 +16,8 @@ pub(crate) fn short(value: &Value, collisions: Option<i32>) -> String {
 pub(crate) fn without_empty(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
-            let kept = fields.into_iter().map(|(name, value)| (name, without_empty(value)));
-            Value::Object(kept.filter(|(_, value)| !is_empty(value)).collect())
+            let pruned = fields.into_iter().map(|(name, value)| (name, without_empty(value)));
+            Value::Object(pruned.filter(|(_, value)| !is_empty(value)).collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(without_empty).collect()),
         other => other,

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_that_comes_back_takes_its_revision_with_a_new_number() {
+    fn a_rollback_reuses_its_revision_with_a_new_number() {
         let mut known: Vec<Arc<ControllerRevision>> = Vec::new();
         for image in ["a", "b"] {
             let current = current(&owner(), &template(image), None, &known);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn revisions_of_pods_that_live_are_kept() {
+    fn revisions_of_live_pods_are_retained() {
         let mut known: Vec<Arc<ControllerRevision>> = Vec::new();
         for image in ["a", "b", "c"] {
             known.push(Arc::new(current(&owner(), &template(image), None, &known).revision));

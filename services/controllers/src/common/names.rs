@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dash_follows_where_it_may() {
+    fn a_dash_is_appended_if_it_fits() {
         assert_eq!(prefix("web"), "web-");
         let longest = "a".repeat(253);
         assert_eq!(prefix(&longest), longest);

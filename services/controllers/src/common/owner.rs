@@ -20,8 +20,8 @@ pub(crate) fn is_controlled_by(meta: &ObjectMeta, uid: &str) -> bool {
 pub(crate) fn controller_key<O: Known>(object: &impl Object) -> Option<ObjectKey> {
     let (reference, kind) = (controller_of(object.meta())?, O::resource());
     let group = reference.api_version.rsplit_once('/').map_or("", |(group, _)| group);
-    let is_meant = reference.kind == kind.kind && group == kind.group;
-    is_meant.then(|| ObjectKey::new(object.key().namespace, reference.name.clone()))
+    let is_match = reference.kind == kind.kind && group == kind.group;
+    is_match.then(|| ObjectKey::new(object.key().namespace, reference.name.clone()))
 }
 
 /// The keys that an object's change affects: its controller's, or for an orphan those of the owners that select it.
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_concerns_the_controller_or_who_would_take_an_orphan() {
+    fn a_change_enqueues_the_controller_or_potential_adopters() {
         let set = |name: &str, app: &str| -> ReplicaSet {
             let spec = json!({"selector": {"matchLabels": {"app": app}}});
             serde_json::from_value(json!({"metadata": {"name": name, "namespace": "d"}, "spec": spec})).unwrap()
@@ -147,10 +147,10 @@ mod tests {
         assert_eq!(names(&sorted.adopt), ["orphan"]);
         assert_eq!(names(&sorted.release), ["strayed"]);
 
-        let mut leaving = owner.clone();
-        leaving.metadata.deletion_timestamp =
+        let mut terminating = owner.clone();
+        terminating.metadata.deletion_timestamp =
             Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(jiff::Timestamp::UNIX_EPOCH));
-        let sorted = sort(&leaving, &selector, pods);
+        let sorted = sort(&terminating, &selector, pods);
         assert_eq!((sorted.mine.len(), sorted.adopt.len(), sorted.release.len()), (1, 0, 0));
     }
 }

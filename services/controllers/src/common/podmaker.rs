@@ -65,8 +65,8 @@ impl PodMaker {
     pub(crate) async fn create_one<O: Known>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
         let namespace = owner.meta().namespace.clone().unwrap_or_default();
         match self.client.namespaced(namespace).create_certainly(pod).await {
-            Ok(made) => {
-                let name = made.metadata.name.unwrap_or_default();
+            Ok(created) => {
+                let name = created.metadata.name.unwrap_or_default();
                 self.events.event(owner, EventType::Normal, "SuccessfulCreate", format!("Created pod: {name}"));
                 Ok(())
             }
@@ -109,15 +109,15 @@ mod tests {
     use super::batches;
 
     #[test]
-    fn pods_are_made_in_growing_batches() {
+    fn pods_are_created_in_growing_batches() {
         assert_eq!(batches(10, || true).collect::<Vec<_>>(), [1, 2, 4, 3]);
         assert_eq!(batches(0, || true).count(), 0);
     }
 
     #[test]
-    fn no_more_pods_are_made_for_an_owner_that_is_gone() {
-        let looks = Cell::new(0);
-        let is_there = || looks.replace(looks.get() + 1) < 2;
-        assert_eq!(batches(10, is_there).collect::<Vec<_>>(), [1, 2]);
+    fn creation_stops_when_the_owner_is_deleted() {
+        let checks = Cell::new(0);
+        let owner_exists = || checks.replace(checks.get() + 1) < 2;
+        assert_eq!(batches(10, owner_exists).collect::<Vec<_>>(), [1, 2]);
     }
 }

@@ -73,8 +73,9 @@ fn cost(pod: &Pod) -> i32 {
 /// The restart counts of the containers and of the sidecars.
 fn restarts(pod: &Pod) -> (i32, i32) {
     let Some(status) = &pod.status else { return (0, 0) };
-    let most = |statuses: &List<ContainerStatus>| statuses.iter().flatten().map(|s| s.restart_count).max().unwrap_or(0);
-    (most(&status.container_statuses), most(&status.init_container_statuses))
+    let max_restarts =
+        |statuses: &List<ContainerStatus>| statuses.iter().flatten().map(|s| s.restart_count).max().unwrap_or(0);
+    (max_restarts(&status.container_statuses), max_restarts(&status.init_container_statuses))
 }
 
 fn created(pod: &Pod) -> Option<Timestamp> {
@@ -120,7 +121,7 @@ mod tests {
     const READY: Option<&str> = Some("2026-01-01T11:30:00Z");
 
     #[test]
-    fn what_serves_least_goes_first() {
+    fn the_least_useful_pods_are_deleted_first() {
         let good = || pod("good", "n", "Running", READY, Value::Null);
         assert_eq!(first(good(), pod("unassigned", "", "Pending", None, Value::Null)), "unassigned");
         assert_eq!(first(good(), pod("pending", "n", "Pending", None, Value::Null)), "pending");
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn crowded_nodes_lose_first() {
+    fn pods_on_crowded_nodes_are_deleted_first() {
         let pods = ["a", "b"].map(|n| pod(n, n, "Running", READY, Value::Null));
         let mut related = pods.to_vec();
         related.push(pod("other", "b", "Running", READY, Value::Null));

@@ -22,10 +22,10 @@ pub(crate) async fn first(client: &Client, who: &str) -> Discovered {
 pub(crate) fn with_known(found: Discovered, known: &[Served]) -> Vec<Served> {
     let Discovered { mut resources, failed } = found;
     let is_failed = |served: &&Served| failed.iter().any(|(version, _)| *version == served.resource.api_version());
-    for kept in known.iter().filter(is_failed) {
+    for cached in known.iter().filter(is_failed) {
         // Another version of the group may have responded.
-        resources.retain(|served| served.resource.group_resource() != kept.resource.group_resource());
-        resources.push(kept.clone());
+        resources.retain(|served| served.resource.group_resource() != cached.resource.group_resource());
+        resources.push(cached.clone());
     }
     resources
 }

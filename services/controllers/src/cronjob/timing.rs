@@ -20,8 +20,8 @@ pub(super) struct Timing {
 /// Without `timeZone` a schedule is in UTC, so that it does not depend on which worker has it.
 pub(super) fn timing(cron: &CronJob, last_run: Option<Timestamp>, now: Timestamp) -> Result<Timing, PlannedEvent> {
     let text = &cron.spec.schedule;
-    let schedule = Schedule::parse(text).map_err(|why| {
-        PlannedEvent::warning("UnparseableSchedule", format!("unparseable schedule: {text:?} : {why}"))
+    let schedule = Schedule::parse(text).map_err(|reason| {
+        PlannedEvent::warning("UnparseableSchedule", format!("unparseable schedule: {text:?} : {reason}"))
     })?;
     let zone = match schedule.zone.as_ref().or(cron.spec.time_zone.as_ref()) {
         Some(name) => trireme_machinery::time::zone(name).ok_or_else(|| {

@@ -26,8 +26,8 @@ use plan::{Observed, Plan};
 const NAME: &str = "daemonset";
 /// The most Pods that one reconciliation creates or deletes.
 const BURST: usize = 250;
-const FIRST_WAIT: Duration = Duration::from_secs(1);
-const LONGEST_WAIT: Duration = Duration::from_secs(15 * 60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
 struct DaemonSets {
     maker: PodMaker,
@@ -114,7 +114,7 @@ impl Reconciler for DaemonSets {
         }
         done?;
         self.forget_history(&set, &current, &own).await?;
-        Ok(self.next_look(&set, &own).map_or(Action::Done, Action::RequeueAfter))
+        Ok(self.requeue_after(&set, &own).map_or(Action::Done, Action::RequeueAfter))
     }
 }
 
@@ -130,10 +130,10 @@ impl DaemonSets {
     }
 
     async fn execute(&self, set: &DaemonSet, plan: Plan, hash: &str) -> Result<(), ReconcileError> {
-        for (pod, node) in &plan.ended {
+        for (pod, node) in &plan.terminated {
             let key = pod.key();
             if pods::phase(pod) == "Failed" {
-                self.note_failure(set.uid(), node);
+                self.record_failure(set.uid(), node);
                 let text = format!("Found failed daemon pod {key} on node {node}, will try to kill it");
                 self.maker.events.event(set, EventType::Warning, "FailedDaemonPod", text);
             } else {
@@ -142,8 +142,8 @@ impl DaemonSets {
             }
         }
         let nodes: Vec<String> = plan.create.into_iter().take(BURST).collect();
-        let make = |n: usize| from_template(&plan::template_for(set, hash, &nodes[n]), set);
-        self.maker.create(set, nodes.len(), || true, make).await?;
+        let should_create = |n: usize| from_template(&plan::template_for(set, hash, &nodes[n]), set);
+        self.maker.create(set, nodes.len(), || true, should_create).await?;
         let delete: Vec<_> = plan.delete.into_iter().take(BURST).collect();
         self.maker.delete(set, &delete).await?;
         Ok(())
@@ -166,15 +166,15 @@ impl DaemonSets {
         failures.get(&(set.to_owned(), node.to_owned())).is_some_and(|(_, until)| *until > Instant::now())
     }
 
-    fn note_failure(&self, set: &str, node: &str) {
+    fn record_failure(&self, set: &str, node: &str) {
         let now = Instant::now();
         let mut failures = self.failures.lock();
-        failures.retain(|_, (_, until)| now.saturating_duration_since(*until) < 2 * LONGEST_WAIT);
+        failures.retain(|_, (_, until)| now.saturating_duration_since(*until) < 2 * MAX_BACKOFF);
         let entry = failures.entry((set.to_owned(), node.to_owned())).or_insert((0, now));
-        *entry = (entry.0 + 1, now + exponential(FIRST_WAIT, LONGEST_WAIT, entry.0));
+        *entry = (entry.0 + 1, now + exponential(INITIAL_BACKOFF, MAX_BACKOFF, entry.0));
     }
 
-    fn next_look(&self, set: &DaemonSet, own: &[Arc<Pod>]) -> Option<Duration> {
+    fn requeue_after(&self, set: &DaemonSet, own: &[Arc<Pod>]) -> Option<Duration> {
         let seconds = set.spec.min_ready_seconds.unwrap_or(0);
         let ready = pods::next_available(own.iter().map(Arc::as_ref), seconds, self.clock.now());
         let now = Instant::now();

@@ -51,7 +51,7 @@ pub(super) struct Plan {
     pub(super) create: Vec<String>,
     pub(super) delete: Vec<Arc<Pod>>,
     /// The terminated Pods among those to delete, with their nodes. Each gets an event.
-    pub(super) ended: Vec<(Arc<Pod>, String)>,
+    pub(super) terminated: Vec<(Arc<Pod>, String)>,
 }
 
 fn spec(set: &DaemonSet) -> PodSpec {
@@ -88,8 +88,8 @@ fn wanted(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, boo
         return (false, false);
     }
     let taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
-    let refused = |effect: &str| taints.iter().any(|t| t.effect == effect && !tolerated(tolerations, t));
-    (!refused(NO_SCHEDULE) && !refused(NO_EXECUTE), !refused(NO_EXECUTE))
+    let is_untolerated = |effect: &str| taints.iter().any(|t| t.effect == effect && !tolerated(tolerations, t));
+    (!is_untolerated(NO_SCHEDULE) && !is_untolerated(NO_EXECUTE), !is_untolerated(NO_EXECUTE))
 }
 
 /// The node that a Pod is bound to or targets.
@@ -136,7 +136,7 @@ fn share(value: Option<&IntOrString>, total: usize) -> usize {
 }
 
 /// `maxSurge` and `maxUnavailable` for this many nodes.
-fn fences(set: &DaemonSet, nodes: usize) -> (usize, usize) {
+fn surge_and_unavailable(set: &DaemonSet, nodes: usize) -> (usize, usize) {
     let rolling = set.spec.update_strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
     let surge = share(rolling.and_then(|r| r.max_surge.as_ref()), nodes);
     let unavailable = share(rolling.and_then(|r| r.max_unavailable.as_ref()), nodes);
@@ -165,13 +165,13 @@ fn place(observed: &Observed<'_>) -> Plan {
     let spec = spec(observed.set);
     let tolerations = tolerations(&spec);
     let mut nodes = by_node(observed.pods);
-    let surges = is_rolling(observed.set) && fences(observed.set, 1).0 > 0;
+    let surges = is_rolling(observed.set) && surge_and_unavailable(observed.set, 1).0 > 0;
     for node in observed.nodes {
         let name = node.key().name;
         let found = nodes.remove(&name);
-        let (make, keep) = wanted(&spec, &tolerations, node);
+        let (should_create, keep) = wanted(&spec, &tolerations, node);
         let Some(found) = found else {
-            if make {
+            if should_create {
                 plan.create.push(name);
             }
             continue;
@@ -185,12 +185,12 @@ fn place(observed: &Observed<'_>) -> Plan {
             if !pods::is_finished(&pod) {
                 running.push(pod);
             } else if pods::phase(&pod) == "Succeeded" || !(observed.backing_off)(&name) {
-                plan.ended.push((pod.clone(), name.clone()));
+                plan.terminated.push((pod.clone(), name.clone()));
                 plan.delete.push(pod);
             }
         }
         if surges {
-            place_surging(observed, &mut plan, running, make, name);
+            place_surging(observed, &mut plan, running, should_create, name);
         } else {
             plan.delete.extend(running.into_iter().skip(1));
         }
@@ -202,8 +202,8 @@ fn place(observed: &Observed<'_>) -> Plan {
 }
 
 /// During a surge a node may have an old and a new Pod. The old one is deleted when the new one is available.
-fn place_surging(observed: &Observed<'_>, plan: &mut Plan, running: Vec<Arc<Pod>>, make: bool, node: String) {
-    if running.is_empty() && make {
+fn place_surging(observed: &Observed<'_>, plan: &mut Plan, running: Vec<Arc<Pod>>, should_create: bool, node: String) {
+    if running.is_empty() && should_create {
         plan.create.push(node);
     }
     if running.len() < 2 {
@@ -225,7 +225,7 @@ fn update(observed: &Observed<'_>, plan: &mut Plan) {
     let eligible: BTreeMap<String, bool> =
         observed.nodes.iter().map(|n| (n.key().name, wanted(&spec, &tolerations, n).0)).collect();
     let desired = eligible.values().filter(|e| **e).count();
-    let (surge, unavailable) = fences(set, desired);
+    let (surge, unavailable) = surge_and_unavailable(set, desired);
     let available = |pod: &Pod| pods::is_available(pod, min_ready(set), observed.now);
     let mut nodes = by_node(observed.pods);
     for (name, _) in eligible.iter().filter(|(_, eligible)| **eligible) {
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_and_doubled_pods_go() {
+    fn terminated_and_duplicate_pods_are_deleted() {
         let nodes = [node("a", "ssd", json!([])), node("b", "ssd", json!([]))];
         let pods =
             [pod("failed", "a", "new", "Failed"), pod("one", "b", "new", "Running"), pod("two", "b", "new", "Running")];
@@ -416,15 +416,15 @@ mod tests {
         let nodes = ["a", "b", "c"].map(|n| node(n, "ssd", json!([])));
         let old = ["a", "b", "c"].map(|n| pod(n, n, "old", "Running"));
         assert_eq!(run(&rolling(), &nodes, &old), (vec![], names(&["a"])));
-        let begun = [pod("a2", "a", "new", "Pending"), old[1].clone(), old[2].clone()];
-        assert_eq!(run(&rolling(), &nodes, &begun), (vec![], vec![]));
+        let in_progress = [pod("a2", "a", "new", "Pending"), old[1].clone(), old[2].clone()];
+        assert_eq!(run(&rolling(), &nodes, &in_progress), (vec![], vec![]));
         let broken = [old[0].clone(), pod("b", "b", "old", "Pending"), old[2].clone()];
         assert_eq!(run(&rolling(), &nodes, &broken).1, names(&["b"]));
         assert_eq!(run(&set(json!({"type": "OnDelete"})), &nodes, &old), (vec![], vec![]));
     }
 
     #[test]
-    fn a_surge_makes_the_new_pod_first() {
+    fn a_surge_creates_the_new_pod_first() {
         let surging = set(json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}));
         let nodes = ["a", "b"].map(|n| node(n, "ssd", json!([])));
         let old = ["a", "b"].map(|n| pod(n, n, "old", "Running"));
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_meant_for_its_node() {
+    fn a_pod_is_pinned_to_its_node() {
         let template = template_for(&rolling(), "h", "n1");
         let spec = template.spec.unwrap();
         assert_eq!(spec.tolerations.as_ref().unwrap().len(), 6);

@@ -59,7 +59,7 @@ fn remove(status: &mut DeploymentStatus, kind: &str) {
 }
 
 /// Records a pause or a resume in the condition, which restarts the deadline.
-pub(super) fn note_pause(deployment: &mut Deployment, now: Timestamp) {
+pub(super) fn record_pause(deployment: &mut Deployment, now: Timestamp) {
     if deadline(deployment).is_none() {
         return;
     }
@@ -69,16 +69,16 @@ pub(super) fn note_pause(deployment: &mut Deployment, now: Timestamp) {
     if reason == Some(TIMED_OUT) {
         return;
     }
-    let said = reason == Some(PAUSED);
-    if paused && !said {
+    let is_recorded = reason == Some(PAUSED);
+    if paused && !is_recorded {
         set(status, condition(PROGRESSING, "Unknown", PAUSED, "Deployment is paused".into(), now));
-    } else if !paused && said {
+    } else if !paused && is_recorded {
         set(status, condition(PROGRESSING, "Unknown", "DeploymentResumed", "Deployment is resumed".into(), now));
     }
 }
 
 /// Records the creation of the new set.
-pub(super) fn note_created(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
+pub(super) fn record_created(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
     if deadline(deployment).is_some() {
         let text = format!("Created new replica set {set_name:?}");
         set(
@@ -89,7 +89,7 @@ pub(super) fn note_created(deployment: &mut Deployment, set_name: &str, now: Tim
 }
 
 /// Records that the new set already existed, unless there is a condition.
-pub(super) fn note_found(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
+pub(super) fn record_found(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
     let status = deployment.status.get_or_insert_default();
     if find(status, PROGRESSING).is_none() && deadline(deployment).is_some() {
         let text = format!("Found new replica set {set_name:?}");
@@ -108,8 +108,8 @@ pub(super) fn create_failed(deployment: &mut Deployment, text: &str, now: Timest
     *status != before
 }
 
-fn sum<'a>(sets: impl IntoIterator<Item = &'a ReplicaSet>, what: impl Fn(&ReplicaSet) -> i32) -> i32 {
-    sets.into_iter().map(what).sum()
+fn sum<'a>(sets: impl IntoIterator<Item = &'a ReplicaSet>, count_of: impl Fn(&ReplicaSet) -> i32) -> i32 {
+    sets.into_iter().map(count_of).sum()
 }
 
 fn replicas(set: &ReplicaSet) -> i32 {
@@ -263,7 +263,7 @@ fn due(condition: &DeploymentCondition, seconds: i64) -> Option<Timestamp> {
 }
 
 /// When to check the progress deadline.
-pub(super) fn next_look(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
+pub(super) fn requeue_after(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
     let seconds = deadline(deployment)?;
     let condition = find(status, PROGRESSING)?;
     if complete(deployment, status) || condition.reason.as_deref() == Some(TIMED_OUT) {

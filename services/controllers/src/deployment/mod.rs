@@ -96,12 +96,12 @@ impl Deployments {
         for write in plan.writes {
             match write {
                 Write::Create { set, event } => match sets.create(&PostParams::default(), &set).await {
-                    Ok(_) => self.tell(deployment, event),
+                    Ok(_) => self.record_event(deployment, event),
                     Err(error) => return self.create_failed(deployment, &set, error).await,
                 },
                 Write::Update { set, event } => {
                     sets.update(&PostParams::default(), &set).await?;
-                    self.tell(deployment, event);
+                    self.record_event(deployment, event);
                 }
                 Write::Delete(set) => match sets.delete(&set.key().name, &DeleteParams::uid(set.uid())).await {
                     Err(error) if error.is_not_found() => {}
@@ -115,7 +115,7 @@ impl Deployments {
         Ok(plan.again.map_or(Action::Done, Action::RequeueAfter))
     }
 
-    fn tell(&self, deployment: &Deployment, event: Option<String>) {
+    fn record_event(&self, deployment: &Deployment, event: Option<String>) {
         if let Some(text) = event {
             self.events.event(deployment, EventType::Normal, "ScalingReplicaSet", text);
         }

@@ -67,7 +67,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> Plan {
         let status = round.counted();
         return round.finish(status);
     }
-    conditions::note_pause(&mut round.deployment, observed.now);
+    conditions::record_pause(&mut round.deployment, observed.now);
     let paused = round.deployment.spec.paused.unwrap_or(false);
     round.find_new(false);
     let status = if paused || round.was_scaled() {
@@ -115,14 +115,14 @@ impl<'a> Round<'a> {
                 let name = set.metadata.name.clone().unwrap_or_default();
                 let revision = set.metadata.annotations.as_ref().and_then(|a| a.get(sets::REVISION).cloned());
                 self.set_revision(revision);
-                conditions::note_found(&mut self.deployment, &name, now);
+                conditions::record_found(&mut self.deployment, &name, now);
                 self.new = Some(at);
             }
             None if create => {
                 let mut set = sets::make(&self.deployment, revision);
                 let replicas = new_size(&self.deployment, 0, self.present());
                 set.spec.replicas = Some(replicas);
-                sets::remember_size(
+                sets::record_size(
                     &mut set,
                     wanted(&self.deployment),
                     wanted(&self.deployment) + max_surge(&self.deployment),
@@ -130,7 +130,7 @@ impl<'a> Round<'a> {
                 let name = set.metadata.name.clone().unwrap_or_default();
                 let event = (replicas > 0).then(|| format!("Scaled up replica set {name} from 0 to {replicas}"));
                 self.set_revision(Some(revision.to_string()));
-                conditions::note_created(&mut self.deployment, &name, now);
+                conditions::record_created(&mut self.deployment, &name, now);
                 self.sets.push(Working { before: None, now: set, event, delete: false });
                 self.new = Some(self.sets.len() - 1);
             }
@@ -173,9 +173,10 @@ impl<'a> Round<'a> {
         if before == replicas && !always_annotate {
             return false;
         }
-        let (desired, most) = (wanted(&self.deployment), wanted(&self.deployment) + max_surge(&self.deployment));
+        let (desired, max_replicas) =
+            (wanted(&self.deployment), wanted(&self.deployment) + max_surge(&self.deployment));
         let working = &mut self.sets[at];
-        sets::remember_size(&mut working.now, desired, most);
+        sets::record_size(&mut working.now, desired, max_replicas);
         if before == replicas {
             return false;
         }
@@ -230,7 +231,7 @@ impl<'a> Round<'a> {
             let set = &self.sets[at].now;
             size(set) == wanted
                 && sets::remembered(set, sets::DESIRED) == Some(wanted)
-                && self.serving(at).least == wanted
+                && self.serving(at).min == wanted
         })
     }
 
@@ -260,7 +261,7 @@ impl<'a> Round<'a> {
         let revision = |d: &Deployment| d.metadata.annotations.as_ref().and_then(|a| a.get(sets::REVISION).cloned());
         let changed = original.status.as_ref().is_none_or(|old| comparable(old) != comparable(&status))
             || revision(original) != revision(&self.deployment);
-        let again = conditions::next_look(&self.deployment, &status, self.now());
+        let again = conditions::requeue_after(&self.deployment, &status, self.now());
         let mut writes = Vec::new();
         for working in self.sets {
             let set = Box::new(working.now);

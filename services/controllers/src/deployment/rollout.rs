@@ -64,25 +64,25 @@ fn shrink(round: &mut Round<'_>) -> bool {
     }
     let min_available = wanted(&round.deployment) - max_unavailable(&round.deployment);
     // The new set's unavailable Pods do not count towards availability.
-    let new_unavailable = size(&round.sets[new].now) - round.serving(new).least;
-    let most = round.total() - min_available - new_unavailable;
-    if most <= 0 {
+    let new_unavailable = size(&round.sets[new].now) - round.serving(new).min;
+    let max_scale_down = round.total() - min_available - new_unavailable;
+    if max_scale_down <= 0 {
         return false;
     }
-    let unhealthy = drop_unhealthy(round, &old, most);
+    let unhealthy = drop_unhealthy(round, &old, max_scale_down);
     let healthy = drop_healthy(round, &old, min_available);
     unhealthy + healthy > 0
 }
 
 /// Unavailable old Pods go first, which costs no availability.
-fn drop_unhealthy(round: &mut Round<'_>, old: &[usize], most: i32) -> i32 {
+fn drop_unhealthy(round: &mut Round<'_>, old: &[usize], max_scale_down: i32) -> i32 {
     let mut dropped = 0;
     for at in old {
-        let (current, serving) = (size(&round.sets[*at].now), round.serving(*at).most);
-        if dropped >= most || current == 0 || current == serving {
+        let (current, serving) = (size(&round.sets[*at].now), round.serving(*at).max);
+        if dropped >= max_scale_down || current == 0 || current == serving {
             continue;
         }
-        let down = (most - dropped).min(current - serving);
+        let down = (max_scale_down - dropped).min(current - serving);
         round.resize(*at, current - down, false);
         dropped += down;
     }
@@ -91,15 +91,15 @@ fn drop_unhealthy(round: &mut Round<'_>, old: &[usize], most: i32) -> i32 {
 
 /// Then the available ones above the minimum.
 fn drop_healthy(round: &mut Round<'_>, old: &[usize], min_available: i32) -> i32 {
-    let serving: i32 = old.iter().chain(round.new.iter()).map(|at| round.serving(*at).least).sum();
-    let most = serving - min_available;
+    let serving: i32 = old.iter().chain(round.new.iter()).map(|at| round.serving(*at).min).sum();
+    let max_scale_down = serving - min_available;
     let mut dropped = 0;
     for at in old {
         let current = size(&round.sets[*at].now);
-        if dropped >= most || current == 0 {
+        if dropped >= max_scale_down || current == 0 {
             continue;
         }
-        let down = current.min(most - dropped);
+        let down = current.min(max_scale_down - dropped);
         round.resize(*at, current - down, false);
         dropped += down;
     }

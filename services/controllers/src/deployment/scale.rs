@@ -17,7 +17,7 @@ pub(super) fn is_rolling(deployment: &Deployment) -> bool {
 }
 
 /// `maxSurge`, rounded up, and `maxUnavailable`, rounded down. If both are zero, one Pod may be unavailable.
-fn fences(deployment: &Deployment) -> (i32, i32) {
+fn surge_and_unavailable(deployment: &Deployment) -> (i32, i32) {
     let rolling = deployment.spec.strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
     let total = wanted(deployment);
     let surge = scaled(rolling.and_then(|r| r.max_surge.as_ref()), total, true);
@@ -27,13 +27,13 @@ fn fences(deployment: &Deployment) -> (i32, i32) {
 
 /// The number of Pods allowed above the desired replicas.
 pub(super) fn max_surge(deployment: &Deployment) -> i32 {
-    if is_rolling(deployment) { fences(deployment).0 } else { 0 }
+    if is_rolling(deployment) { surge_and_unavailable(deployment).0 } else { 0 }
 }
 
 /// How many of the wanted pods may be unavailable.
 pub(super) fn max_unavailable(deployment: &Deployment) -> i32 {
     let wanted = wanted(deployment);
-    if !is_rolling(deployment) || wanted == 0 { 0 } else { fences(deployment).1.min(wanted) }
+    if !is_rolling(deployment) || wanted == 0 { 0 } else { surge_and_unavailable(deployment).1.min(wanted) }
 }
 
 /// The new set's allowed size, when all sets together have `total` Pods.
@@ -48,8 +48,8 @@ pub(super) fn new_size(deployment: &Deployment, current: i32, total: i32) -> i32
 /// The sizes of the `active` sets, in their order, after the Deployment was scaled during a rollout. Each keeps its
 /// proportion.
 pub(super) fn proportional(deployment: &Deployment, active: &[&ReplicaSet]) -> Vec<i32> {
-    let most = if wanted(deployment) > 0 { wanted(deployment) + max_surge(deployment) } else { 0 };
-    let to_add = most - active.iter().map(|s| size(s)).sum::<i32>();
+    let max_replicas = if wanted(deployment) > 0 { wanted(deployment) + max_surge(deployment) } else { 0 };
+    let to_add = max_replicas - active.iter().map(|s| size(s)).sum::<i32>();
     let mut order: Vec<usize> = (0..active.len()).collect();
     // The largest first. Ties go to the newest when scaling up, and to the oldest when scaling down.
     order.sort_by(|a, b| {
@@ -86,13 +86,13 @@ fn fraction(deployment: &Deployment, set: &ReplicaSet) -> i32 {
     if wanted(deployment) == 0 {
         return -size(set);
     }
-    let most = wanted(deployment) + max_surge(deployment);
+    let max_replicas = wanted(deployment) + max_surge(deployment);
     let before = sets::remembered(set, sets::MAX).filter(|n| *n > 0);
     let before = before.or_else(|| deployment.status.as_ref().and_then(|s| s.replicas)).unwrap_or(0);
     if before == 0 {
         return 0;
     }
-    let exact = f64::from(size(set)) * f64::from(most) / f64::from(before);
+    let exact = f64::from(size(set)) * f64::from(max_replicas) / f64::from(before);
     // Sizes are far below 2^31.
     #[allow(clippy::cast_possible_truncation, reason = "a size of pods")]
     let rounded = exact.round() as i32;

@@ -24,8 +24,8 @@ const NOT_COPIED: [&str; 6] = [
     MAX,
     "deprecated.deployment.rollback.to",
 ];
-const LONGEST_HISTORY: usize = 2000;
-const LONGEST_NAME: usize = 253;
+const MAX_HISTORY_LENGTH: usize = 2000;
+const MAX_NAME_LENGTH: usize = 253;
 
 /// A set's desired replicas.
 pub(super) fn size(set: &ReplicaSet) -> i32 {
@@ -41,7 +41,7 @@ pub(super) fn by_age(a: &ReplicaSet, b: &ReplicaSet) -> std::cmp::Ordering {
     created(a).cmp(&created(b)).then_with(|| a.metadata.name.cmp(&b.metadata.name))
 }
 
-/// A template as it is compared: without the hash, and without what is empty.
+/// A template normalized for comparison: without the hash and empty fields.
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     if let Some(labels) = template.metadata.as_mut().and_then(|m| m.labels.as_mut()) {
@@ -74,10 +74,10 @@ pub(super) fn remembered(set: &ReplicaSet, name: &str) -> Option<i32> {
 }
 
 /// Records the Deployment's replicas in annotations, for the next proportional scaling.
-pub(super) fn remember_size(set: &mut ReplicaSet, desired: i32, most: i32) {
+pub(super) fn record_size(set: &mut ReplicaSet, desired: i32, max_replicas: i32) {
     let annotations = set.metadata.annotations.get_or_insert_default();
     annotations.insert(DESIRED.to_owned(), desired.to_string());
-    annotations.insert(MAX.to_owned(), most.to_string());
+    annotations.insert(MAX.to_owned(), max_replicas.to_string());
 }
 
 /// Gives the new set the Deployment's annotations and its revision, and keeps those it had as history.
@@ -102,16 +102,16 @@ pub(super) fn annotate(set: &mut ReplicaSet, deployment: &Deployment, new_revisi
     }
     annotations.insert(REVISION.to_owned(), new_revision.to_string());
     if let Some(old) = old {
-        remember_revision(annotations, &old);
+        record_revision(annotations, &old);
     }
 }
 
-fn remember_revision(annotations: &mut BTreeMap<String, String>, old: &str) {
+fn record_revision(annotations: &mut BTreeMap<String, String>, old: &str) {
     let history = annotations.get(HISTORY).cloned().unwrap_or_default();
     let mut revisions: Vec<&str> = history.split(',').filter(|r| !r.is_empty()).collect();
     revisions.push(old);
     let length = |revisions: &[&str]| revisions.iter().map(|r| r.len() + 1).sum::<usize>().saturating_sub(1);
-    while revisions.len() > 1 && length(&revisions) > LONGEST_HISTORY {
+    while revisions.len() > 1 && length(&revisions) > MAX_HISTORY_LENGTH {
         revisions.remove(0);
     }
     annotations.insert(HISTORY.to_owned(), revisions.join(","));
@@ -129,10 +129,10 @@ pub(super) fn make(deployment: &Deployment, new_revision: i64) -> ReplicaSet {
     let mut selector = spec.selector.clone();
     selector.match_labels.get_or_insert_default().insert(HASH.to_owned(), hash.clone());
     let name = deployment.metadata.name.clone().unwrap_or_default();
-    let longest = LONGEST_NAME - 1 - hash.len();
+    let max_length = MAX_NAME_LENGTH - 1 - hash.len();
     let mut set = ReplicaSet {
         metadata: ObjectMeta {
-            name: Some(format!("{}-{hash}", &name[..name.len().min(longest)])),
+            name: Some(format!("{}-{hash}", &name[..name.len().min(max_length)])),
             namespace: deployment.metadata.namespace.clone(),
             labels: Some(labels),
             owner_references: Some(vec![owner::reference_to(deployment)]),

@@ -12,44 +12,44 @@ use super::sets::size;
 /// The available Pods of a set once it has reached its size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Serving {
-    pub(super) least: i32,
-    pub(super) most: i32,
+    pub(super) min: i32,
+    pub(super) max: i32,
 }
 
 /// How current a set's status is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Word {
+enum StatusFreshness {
     /// It reflects the set's current size.
     Current,
     /// It reflects an earlier size or none, and there may be Pods.
     Behind,
     /// It was never written, and there are no Pods. This may be permanent.
-    Nothing,
+    Unwritten,
 }
 
 impl Round<'_> {
-    fn word(&self, set: &ReplicaSet) -> Word {
+    fn freshness(&self, set: &ReplicaSet) -> StatusFreshness {
         let seen = set.status.as_ref().and_then(|status| status.observed_generation).unwrap_or(0);
         if seen == 0 && !self.observed.running.contains(set.uid()) {
-            Word::Nothing
+            StatusFreshness::Unwritten
         } else if seen < set.metadata.generation.unwrap_or(0) {
-            Word::Behind
+            StatusFreshness::Behind
         } else {
-            Word::Current
+            StatusFreshness::Current
         }
     }
 
     /// The number of Pods that may exist. A scaled-down set keeps its Pods until its status says otherwise, and they
     /// count against the surge.
     pub(super) fn present(&self) -> i32 {
-        let most = wanted(&self.deployment) + max_surge(&self.deployment);
+        let max = wanted(&self.deployment) + max_surge(&self.deployment);
         let pods = |(at, working): (usize, &super::plan::Working)| {
             let (set, size) = (&working.now, size(&working.now));
-            match self.word(set) {
+            match self.freshness(set) {
                 _ if Some(at) == self.new => size,
-                Word::Nothing => size,
-                Word::Behind => size.max(most),
-                Word::Current => size.max(set.status.as_ref().map_or(0, |status| status.replicas)),
+                StatusFreshness::Unwritten => size,
+                StatusFreshness::Behind => size.max(max),
+                StatusFreshness::Current => size.max(set.status.as_ref().map_or(0, |status| status.replicas)),
             }
         };
         self.sets.iter().enumerate().map(pods).sum()
@@ -60,10 +60,10 @@ impl Round<'_> {
     pub(super) fn serving(&self, at: usize) -> Serving {
         let set = &self.sets[at].now;
         let counted = available(set).min(size(set));
-        match self.word(set) {
-            Word::Current => Serving { least: counted, most: counted },
-            Word::Behind => Serving { least: 0, most: size(set) },
-            Word::Nothing => Serving { least: 0, most: 0 },
+        match self.freshness(set) {
+            StatusFreshness::Current => Serving { min: counted, max: counted },
+            StatusFreshness::Behind => Serving { min: 0, max: size(set) },
+            StatusFreshness::Unwritten => Serving { min: 0, max: 0 },
         }
     }
 }

@@ -21,10 +21,10 @@ struct World {
     broken: &'static str,
     now: Timestamp,
     events: Vec<String>,
-    made: usize,
+    created: usize,
     /// The most Pods that ever existed, and the fewest that were ever available.
-    most: i32,
-    fewest: i32,
+    max_pods: i32,
+    min_available: i32,
 }
 
 impl World {
@@ -49,9 +49,9 @@ impl World {
             broken: "none",
             now: "2026-01-01T12:00:00Z".parse().unwrap(),
             events: Vec::new(),
-            made: 0,
-            most: 0,
-            fewest: i32::MAX,
+            created: 0,
+            max_pods: 0,
+            min_available: i32::MAX,
         }
     }
 
@@ -91,8 +91,8 @@ impl World {
     fn apply(&mut self, write: Write) {
         let event = match write {
             Write::Create { mut set, event } => {
-                self.made += 1;
-                set.metadata.uid = Some(format!("rs{}", self.made));
+                self.created += 1;
+                set.metadata.uid = Some(format!("rs{}", self.created));
                 set.metadata.creation_timestamp = Some(Time(self.now));
                 set.metadata.generation = Some(1);
                 self.sets.push(Arc::from(set));
@@ -137,11 +137,11 @@ impl World {
     }
 
     fn observe(&mut self) {
-        self.most = self.most.max(self.sets.iter().map(|s| size(s)).sum());
-        // What is scaled down is gone at once; what is scaled up is not there yet.
+        self.max_pods = self.max_pods.max(self.sets.iter().map(|s| size(s)).sum());
+        // Scaling down takes effect immediately; scaling up does not.
         let serving =
             |s: &Arc<ReplicaSet>| s.status.as_ref().and_then(|s| s.available_replicas).unwrap_or(0).min(size(s));
-        self.fewest = self.fewest.min(self.sets.iter().map(serving).sum());
+        self.min_available = self.min_available.min(self.sets.iter().map(serving).sum());
     }
 
     /// Reconciles until nothing changes.
@@ -181,7 +181,7 @@ fn is(status: &str, reason: &str) -> Option<(String, String)> {
 }
 
 #[test]
-fn a_new_deployment_makes_one_set() {
+fn a_new_deployment_creates_one_set() {
     let mut world = World::new(json!({}));
     world.settle();
     assert_eq!(world.sizes(), [3]);
@@ -201,36 +201,36 @@ fn a_new_deployment_makes_one_set() {
 }
 
 #[test]
-fn a_rolling_update_keeps_within_its_fences() {
+fn a_rolling_update_respects_surge_and_unavailability() {
     let mut world = World::new(json!({"replicas": 10}));
     world.settle();
-    (world.most, world.fewest) = (0, i32::MAX);
+    (world.max_pods, world.min_available) = (0, i32::MAX);
     world.image("img:2");
     world.settle();
     assert_eq!(world.sizes(), [0, 10]);
     // 25 % of 10: a surge of 3, and 2 may be unavailable.
-    assert!(world.most <= 13 && world.most > 10, "{}", world.most);
-    assert!(world.fewest >= 8, "{}", world.fewest);
+    assert!(world.max_pods <= 13 && world.max_pods > 10, "{}", world.max_pods);
+    assert!(world.min_available >= 8, "{}", world.min_available);
     assert_eq!(world.revision(), "2");
     assert_eq!(world.events[1], format!("Scaled up replica set {} from 0 to 3", world.name(1)));
     assert_eq!(world.events[2], format!("Scaled down replica set {} from 10 to 8", world.name(0)));
 }
 
 #[test]
-fn recreate_ends_the_old_pods_first() {
+fn recreate_terminates_the_old_pods_first() {
     let mut world = World::new(json!({"strategy": {"type": "Recreate"}}));
     world.settle();
-    world.most = 0;
+    world.max_pods = 0;
     world.image("img:2");
     world.settle();
     assert_eq!(world.sizes(), [0, 3]);
-    assert_eq!((world.most, world.fewest), (3, 0));
+    assert_eq!((world.max_pods, world.min_available), (3, 0));
     assert_eq!(world.events[1], format!("Scaled down replica set {} from 3 to 0", world.name(0)));
     assert_eq!(world.events[2], format!("Scaled up replica set {} from 0 to 3", world.name(1)));
 }
 
 #[test]
-fn going_back_takes_the_old_set_and_a_new_revision() {
+fn a_rollback_reuses_the_old_set_with_a_new_revision() {
     let mut world = World::new(json!({}));
     world.settle();
     world.image("img:2");
@@ -245,7 +245,7 @@ fn going_back_takes_the_old_set_and_a_new_revision() {
 }
 
 #[test]
-fn a_stuck_update_times_out_and_is_mended() {
+fn a_stuck_update_times_out_and_recovers() {
     let mut world = World::new(json!({"progressDeadlineSeconds": 10}));
     world.broken = "img:bad";
     world.settle();
@@ -295,7 +295,7 @@ fn scaling_in_the_middle_of_a_rollout_is_proportional() {
     assert_eq!(world.sizes(), [8, 5]);
     world.change(|d| d.spec.replicas = Some(15));
     world.round();
-    // 18 in all: the old set gets its share of the five more, and what is left over.
+    // 18 in total: the old set gets its share of the five new replicas, plus the remainder.
     assert_eq!(world.sizes(), [11, 7]);
 }
 
@@ -320,7 +320,7 @@ fn scaling_down_in_the_middle_of_a_rollout_leaves_enough() {
 }
 
 #[test]
-fn an_old_set_that_never_got_a_status_holds_up_nothing() {
+fn an_old_set_without_a_status_does_not_block_the_rollout() {
     let mut world = World::new(json!({"replicas": 1}));
     world.round();
     // Its status has not caught up with its generation.
@@ -342,11 +342,11 @@ fn halfway() -> World {
 }
 
 #[test]
-fn what_sets_remember_of_another_size_stops_no_rollout() {
+fn stale_size_annotations_do_not_block_the_rollout() {
     let mut orphaned = World::new(json!({}));
     orphaned.settle();
     // Created by a Deployment of five, and scaled manually after that was deleted.
-    sets::remember_size(Arc::make_mut(&mut orphaned.sets[0]), 5, 7);
+    sets::record_size(Arc::make_mut(&mut orphaned.sets[0]), 5, 7);
     let mut recreated = halfway();
     recreated.change(|d| {
         d.spec.replicas = Some(5);
@@ -399,7 +399,7 @@ fn scaling_to_zero_and_back() {
 }
 
 #[test]
-fn annotations_reach_the_set_but_for_some() {
+fn annotations_are_copied_to_the_set_with_exceptions() {
     let mut world = World::new(json!({}));
     let annotations =
         json!({"kubernetes.io/change-cause": "why", "kubectl.kubernetes.io/last-applied-configuration": "{}"});
@@ -424,7 +424,7 @@ fn a_failure_of_the_set_is_the_deployments() {
 }
 
 #[test]
-fn a_deployment_that_goes_only_counts() {
+fn a_terminating_deployment_only_updates_its_status() {
     let mut world = World::new(json!({}));
     world.settle();
     world.image("img:2");

@@ -26,7 +26,7 @@ struct World {
     pods: BTreeMap<String, Vec<bool>>,
     unavailable: i32,
     now: Timestamp,
-    made: usize,
+    created: usize,
 }
 
 impl World {
@@ -46,7 +46,7 @@ impl World {
             pods: BTreeMap::new(),
             unavailable,
             now: Timestamp::UNIX_EPOCH,
-            made: 0,
+            created: 0,
         }
     }
 
@@ -63,12 +63,12 @@ impl World {
     }
 
     /// The Pods that are available and will stay so once every set has reached its size.
-    fn kept(&self) -> i32 {
+    fn available(&self) -> i32 {
         self.sets.iter().map(|set| self.serving(set).min(size(set))).sum()
     }
 
     /// The same, but only those that the statuses report, which is all that the planner can know.
-    fn told(&self) -> i32 {
+    fn reported_available(&self) -> i32 {
         self.sets.iter().map(|set| self.serving(set).min(size(set)).min(available(set))).sum()
     }
 
@@ -79,7 +79,7 @@ impl World {
     /// Runs the Deployment controller. A scaled Deployment is first scaled proportionally, regardless of availability.
     fn round(&mut self) {
         self.now = self.now.checked_add(SignedDuration::from_secs(1)).unwrap();
-        let (before, wanted) = (self.told(), self.wanted());
+        let (before, wanted) = (self.reported_available(), self.wanted());
         let was_scaled = self.sets.iter().any(|set| size(set) > 0 && remembered(set, DESIRED) != Some(wanted));
         let sizes = self.sizes();
         let running: BTreeSet<String> =
@@ -92,7 +92,7 @@ impl World {
             self.deployment = *updated;
         }
         let enough = wanted - self.unavailable.min(wanted);
-        let (after, now) = (self.kept(), self.sizes());
+        let (after, now) = (self.available(), self.sizes());
         assert!(
             was_scaled || after >= before.min(enough),
             "{sizes:?} → {now:?}: {after} of {before} serve, not {enough}"
@@ -102,8 +102,8 @@ impl World {
     fn apply(&mut self, write: Write) {
         match write {
             Write::Create { mut set, .. } => {
-                self.made += 1;
-                let uid = format!("rs{}", self.made);
+                self.created += 1;
+                let uid = format!("rs{}", self.created);
                 self.pods.insert(uid.clone(), Vec::new());
                 set.metadata.uid = Some(uid);
                 set.metadata.creation_timestamp = Some(Time(self.now));
@@ -162,7 +162,7 @@ impl World {
 }
 
 #[test]
-fn no_round_takes_away_what_is_needed() {
+fn no_reconcile_violates_minimum_availability() {
     for seed in 0..WALKS {
         let mut random = StdRng::seed_from_u64(seed);
         let surge = random.random_range(0..5);

@@ -48,7 +48,7 @@ fn concerned(change: &Change<Endpoints>, services: &Store<Service>) -> Vec<Objec
     let is_concerned = match change {
         Change::Deleted(_) => has_service,
         // Left by a Service that was deleted while no worker was watching.
-        Change::Added(endpoints) => !has_service && plan::is_ours(endpoints),
+        Change::Added(endpoints) => !has_service && plan::is_managed(endpoints),
         Change::Updated { .. } => false,
     };
     if is_concerned { vec![key] } else { Vec::new() }
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_made_by_hand_are_let_be() {
+    fn manual_endpoints_are_left_alone() {
         let service = serde_json::from_value(json!({"metadata": {"name": "web", "namespace": "d"}})).unwrap();
         let services = Store::of(Vec::new(), [service]);
         let endpoints = |name: &str, manager: &str| -> Arc<Endpoints> {
@@ -107,12 +107,12 @@ mod tests {
                     .unwrap(),
             )
         };
-        let (ours, theirs) = ("endpoint-controller", "somebody");
+        let (managed, foreign) = ("endpoint-controller", "somebody");
         let is_concerned = |change| !concerned(&change, &services).is_empty();
-        assert!(!is_concerned(Change::Added(endpoints("db", theirs))));
-        assert!(!is_concerned(Change::Deleted(endpoints("db", theirs))));
-        assert!(is_concerned(Change::Added(endpoints("db", ours))), "a Service left it behind");
-        assert!(!is_concerned(Change::Added(endpoints("web", ours))));
-        assert!(is_concerned(Change::Deleted(endpoints("web", ours))), "the Service needs it");
+        assert!(!is_concerned(Change::Added(endpoints("db", foreign))));
+        assert!(!is_concerned(Change::Deleted(endpoints("db", foreign))));
+        assert!(is_concerned(Change::Added(endpoints("db", managed))), "a Service left it behind");
+        assert!(!is_concerned(Change::Added(endpoints("web", managed))));
+        assert!(is_concerned(Change::Deleted(endpoints("web", managed))), "the Service needs it");
     }
 }

@@ -16,10 +16,10 @@ const MANAGER: &str = "endpoint-controller";
 const HEADLESS: &str = "service.kubernetes.io/headless";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// The most addresses in an Endpoints object. The rest are only in slices.
-const MOST: usize = 1000;
+const MAX_ADDRESSES: usize = 1000;
 
 /// Whether this controller or upstream's created it.
-pub(super) fn is_ours(endpoints: &Endpoints) -> bool {
+pub(super) fn is_managed(endpoints: &Endpoints) -> bool {
     endpoints.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|by| by == MANAGER)
 }
 
@@ -124,7 +124,7 @@ fn address(service: &Service, pod: &Pod) -> Option<EndpointAddress> {
 }
 
 fn truncate(mut subsets: Vec<EndpointSubset>) -> (Vec<EndpointSubset>, bool) {
-    let mut room = MOST;
+    let mut room = MAX_ADDRESSES;
     let mut truncated = false;
     let mut cut = |addresses: &mut Option<Vec<EndpointAddress>>| {
         if let Some(list) = addresses {

@@ -25,7 +25,7 @@ struct Slices {
     pods: Store<Pod>,
     nodes: Store<Node>,
     slices: Store<EndpointSlice>,
-    most: usize,
+    max_endpoints: usize,
 }
 
 /// Builds the controller and its reconciler.
@@ -44,7 +44,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         pods: pods.store(),
         nodes: nodes.store(),
         slices: slices.store(),
-        most: cluster.config.max_endpoints_per_slice.max(1),
+        max_endpoints: cluster.config.max_endpoints_per_slice.max(1),
     };
     (controller, Arc::new(reconciler))
 }
@@ -124,7 +124,7 @@ impl Reconciler for Slices {
             pods: &pods,
             slices: &slices,
             node: &node,
-            most: self.most,
+            max_endpoints: self.max_endpoints,
             trigger: trigger(&service, &pods),
         });
         let api = self.client.namespaced::<EndpointSlice>(&key.namespace);
@@ -147,7 +147,7 @@ impl Reconciler for Slices {
             return Ok(Action::Done);
         }
         Err(ReconcileError::other(format!(
-            "pods are on nodes that are not known yet: {}",
+            "pods are on nodes that are not cached yet: {}",
             plan.unknown_nodes.join(", ")
         )))
     }

@@ -29,7 +29,7 @@ pub(super) struct Observed<'a> {
     /// The Service's slices that this controller manages.
     pub(super) slices: &'a [Arc<EndpointSlice>],
     pub(super) node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
-    pub(super) most: usize,
+    pub(super) max_endpoints: usize,
     /// The trigger time annotation for the slices that change.
     pub(super) trigger: Option<String>,
 }
@@ -113,10 +113,10 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
     }
     for (key, (ports, endpoints)) in wanted {
         let slices = existing.remove(&key).unwrap_or_default();
-        let made = arrange(observed, family, &ports, endpoints, slices);
-        create.extend(made.create);
-        update.extend(made.update);
-        delete.extend(made.delete);
+        let arranged = arrange(observed, family, &ports, endpoints, slices);
+        create.extend(arranged.create);
+        update.extend(arranged.update);
+        delete.extend(arranged.delete);
     }
     delete.extend(existing.into_values().flatten().map(|s| (*s).clone()));
     // A Service always has a slice, which distinguishes "no endpoints" from "not reconciled yet".
@@ -179,23 +179,23 @@ fn arrange(
         }
     }
     let mut plan = Plan::default();
-    let mut kept: Vec<(EndpointSlice, bool)> = Vec::new();
+    let mut retained: Vec<(EndpointSlice, bool)> = Vec::new();
     for slice in existing {
         let mut next = slice.clone();
-        let stay: Vec<Endpoint> = endpoints(slice).iter().filter_map(|e| missing.remove(&identity(e))).collect();
-        if stay.is_empty() {
+        let remaining: Vec<Endpoint> = endpoints(slice).iter().filter_map(|e| missing.remove(&identity(e))).collect();
+        if remaining.is_empty() {
             plan.delete.push(slice.clone());
             continue;
         }
-        next.endpoints = Some(stay);
+        next.endpoints = Some(remaining);
         next.metadata.labels = Some(labels(observed.service));
         let changed = next.endpoints != slice.endpoints || next.metadata.labels != slice.metadata.labels;
-        kept.push((next, changed));
+        retained.push((next, changed));
     }
     let mut rest: Vec<Endpoint> = order.into_iter().filter_map(|id| missing.remove(&id)).collect();
     for only_changed in [true, false] {
-        for (slice, changed) in &mut kept {
-            let room = observed.most.saturating_sub(endpoints(slice).len()).min(rest.len());
+        for (slice, changed) in &mut retained {
+            let room = observed.max_endpoints.saturating_sub(endpoints(slice).len()).min(rest.len());
             if room > 0 && (*changed || (!only_changed && rest.len() <= room)) {
                 slice.endpoints.get_or_insert_default().extend(rest.drain(..room));
                 *changed = true;
@@ -211,10 +211,10 @@ fn arrange(
             }
             None => new_slice(observed.service, family, ports),
         };
-        slice.endpoints = Some(rest.drain(..rest.len().min(observed.most)).collect());
+        slice.endpoints = Some(rest.drain(..rest.len().min(observed.max_endpoints)).collect());
         if slice.metadata.resource_version.is_some() { plan.update.push(slice) } else { plan.create.push(slice) }
     }
-    plan.update.extend(kept.into_iter().filter(|(_, changed)| *changed).map(|(slice, _)| slice));
+    plan.update.extend(retained.into_iter().filter(|(_, changed)| *changed).map(|(slice, _)| slice));
     plan
 }
 
@@ -352,9 +352,9 @@ mod tests {
         (name == "n1").then(|| Arc::new(serde_json::from_value(node).unwrap()))
     }
 
-    fn run(service: &Service, pods: &[Arc<Pod>], slices: &[EndpointSlice], most: usize) -> Plan {
+    fn run(service: &Service, pods: &[Arc<Pod>], slices: &[EndpointSlice], max_endpoints: usize) -> Plan {
         let slices: Vec<_> = slices.iter().cloned().map(Arc::new).collect();
-        plan(&Observed { service, pods, slices: &slices, node: &node, most, trigger: None })
+        plan(&Observed { service, pods, slices: &slices, node: &node, max_endpoints, trigger: None })
     }
 
     fn stored(mut slice: EndpointSlice) -> EndpointSlice {
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_done_twice() {
+    fn a_second_reconcile_changes_nothing() {
         let (service, pods) = (service(json!({})), [pod("a", "10.0.0.1", true)]);
         let slice = stored(run(&service, &pods, &[], 100).create.remove(0));
         let again = run(&service, &pods, &[slice], 100);
@@ -427,11 +427,11 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_leaves_serves_until_it_ends() {
-        let mut leaving = (*pod("a", "10.0.0.1", true)).clone();
-        leaving.metadata.deletion_timestamp =
+    fn a_terminating_pod_serves_until_it_exits() {
+        let mut terminating = (*pod("a", "10.0.0.1", true)).clone();
+        terminating.metadata.deletion_timestamp =
             Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(jiff::Timestamp::UNIX_EPOCH));
-        let plan = run(&service(json!({})), &[Arc::new(leaving)], &[], 100);
+        let plan = run(&service(json!({})), &[Arc::new(terminating)], &[], 100);
         let conditions = endpoints(&plan.create[0])[0].conditions.clone().unwrap();
         assert_eq!(
             (conditions.ready, conditions.serving, conditions.terminating),
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn headless_and_near() {
+    fn headless_services_and_topology_hints() {
         let headless = service(json!({"clusterIP": "None", "ports": null, "trafficDistribution": "PreferClose"}));
         let plan = run(&headless, &[pod("a", "10.0.0.1", true)], &[], 100);
         let slice = &plan.create[0];

@@ -104,8 +104,9 @@ impl Graph {
             }
             Change::Updated { old, new } => {
                 let mut keys = Vec::new();
-                let looks = |o: &Vertex| (o.deleting, o.foreground, o.orphan);
-                if (old.owners != new.owners || looks(old) != looks(new)) && self.is_interesting(new) {
+                let deletion_state = |o: &Vertex| (o.deleting, o.foreground, o.orphan);
+                if (old.owners != new.owners || deletion_state(old) != deletion_state(new)) && self.is_interesting(new)
+                {
                     keys.push(own());
                 }
                 // A waiting owner is checked again when a dependent drops the reference or starts terminating.
@@ -130,13 +131,13 @@ impl Graph {
         if object.deleting {
             return object.foreground || object.orphan;
         }
-        let stays =
+        let is_alive =
             |owner: &OwnerReference| self.known_owner(owner, &object.key.namespace).is_some_and(|owner| !owner.waits());
-        !object.owners.iter().all(stays)
+        !object.owners.iter().all(is_alive)
     }
 
     /// Whether the referenced object exists in a namespace that the reference cannot reach.
-    pub(super) fn lies_elsewhere(&self, reference: &OwnerReference) -> bool {
+    pub(super) fn is_in_other_namespace(&self, reference: &OwnerReference) -> bool {
         let informer = self.resource_of(reference).and_then(|r| self.informers.get(&r.group_resource()));
         informer.is_some_and(|i| i.store().list().iter().any(|o| *o.uid == *reference.uid))
     }

@@ -42,8 +42,8 @@ pub(crate) async fn run(cluster: Cluster, workers: usize) {
     let mut served = served::first(&cluster.client, "garbage collector").await.resources;
     loop {
         let next = Graph::new(&cluster, &served, graph.as_ref());
-        let patience = if graph.is_none() { TIMEOUT } else { RESYNC_TIMEOUT };
-        let (controller, collector) = controller(&cluster, &next, &events, patience);
+        let timeout = if graph.is_none() { TIMEOUT } else { RESYNC_TIMEOUT };
+        let (controller, collector) = controller(&cluster, &next, &events, timeout);
         graph = Some(next);
         tokio::select! {
             () = controller.run(workers, collector) => {}
@@ -72,9 +72,9 @@ fn controller(
     cluster: &Cluster,
     graph: &Graph,
     events: &EventRecorder,
-    patience: Duration,
+    timeout: Duration,
 ) -> (Controller, Arc<dyn Reconciler>) {
-    let mut controller = cluster.leading(NAME).patience(patience);
+    let mut controller = cluster.leading(NAME).patience(timeout);
     for informer in graph.informers() {
         let (graph, resource) = (graph.clone(), informer.resource().clone());
         controller = controller.watch_changes(informer, move |change| graph.woken(&resource, change));
@@ -101,16 +101,21 @@ impl Reconciler for Collector {
         let Some(item) = self.graph.get(key) else { return Ok(Action::Done) };
         if item.object.deleting {
             let dependents = self.graph.dependents(&item.object.uid);
-            let step = plan::leaving(&item.object, &dependents);
-            self.leave(&item, &dependents, step).await
+            let step = plan::plan_terminating(&item.object, &dependents);
+            self.reconcile_terminating(&item, &dependents, step).await
         } else {
-            self.stay(&item).await
+            self.reconcile_live(&item).await
         }
     }
 }
 
 impl Collector {
-    async fn leave(&self, item: &Found, dependents: &[Found], step: Step) -> Result<Action, ReconcileError> {
+    async fn reconcile_terminating(
+        &self,
+        item: &Found,
+        dependents: &[Found],
+        step: Step,
+    ) -> Result<Action, ReconcileError> {
         match step {
             Step::Foreground(blocking) => {
                 for at in blocking {
@@ -135,15 +140,15 @@ impl Collector {
         }
     }
 
-    async fn stay(&self, item: &Found) -> Result<Action, ReconcileError> {
+    async fn reconcile_live(&self, item: &Found) -> Result<Action, ReconcileError> {
         let mut found = Vec::new();
         for reference in &item.object.owners {
             found.push(self.look_up(item, reference).await?);
         }
         let waiting: Vec<bool> = self.graph.dependents(&item.object.uid).iter().map(|d| d.object.waits()).collect();
-        match plan::staying(&item.object, &found, &waiting) {
+        match plan::plan_live(&item.object, &found, &waiting) {
             Step::Disown(uids) => self.disown(item, &uids).await?,
-            Step::Delete { how, unblock } => {
+            Step::Delete { propagation, unblock } => {
                 if unblock {
                     self.unblock(item).await?;
                 }
@@ -153,7 +158,7 @@ impl Collector {
                         uid: Some(item.object.uid.to_string()),
                         resource_version: Some(item.object.version.to_string()).filter(|v| !unblock && !v.is_empty()),
                     }),
-                    propagation_policy: Some(how),
+                    propagation_policy: Some(propagation),
                     ..DeleteParams::default()
                 };
                 match self.api(item).delete(&item.object.key.name, &params).await {
@@ -189,8 +194,8 @@ impl Collector {
         match owner.filter(|o| o.uid() == reference.uid) {
             Some(owner) => Ok(state(&owner.into())),
             None => {
-                if resource.namespaced && self.graph.lies_elsewhere(reference) {
-                    self.tell_namespace(item, reference, namespace);
+                if resource.namespaced && self.graph.is_in_other_namespace(reference) {
+                    self.report_invalid_namespace(item, reference, namespace);
                 }
                 Ok(Owner::Absent)
             }
@@ -198,7 +203,7 @@ impl Collector {
     }
 
     /// Reports an owner reference that crosses namespaces, and so is invalid.
-    fn tell_namespace(&self, item: &Found, reference: &OwnerReference, namespace: &str) {
+    fn report_invalid_namespace(&self, item: &Found, reference: &OwnerReference, namespace: &str) {
         let Vertex { key, uid, .. } = &*item.object;
         let about = ObjectReference {
             api_version: Some(item.resource.api_version()),

@@ -28,7 +28,7 @@ pub(super) enum Step {
     Disown(Vec<String>),
     /// Delete it. In a cycle of waiting owners, first make its references non-blocking.
     Delete {
-        how: Propagation,
+        propagation: Propagation,
         unblock: bool,
     },
     /// Remove this finalizer, whose work is done.
@@ -39,7 +39,7 @@ pub(super) enum Step {
 }
 
 /// Plans for a terminating object, by its finalizers.
-pub(super) fn leaving(object: &Vertex, dependents: &[Found]) -> Step {
+pub(super) fn plan_terminating(object: &Vertex, dependents: &[Found]) -> Step {
     if object.orphan {
         let all: Vec<usize> = (0..dependents.len()).collect();
         return if all.is_empty() { Step::Finish(ORPHAN) } else { Step::Orphan(all) };
@@ -55,7 +55,7 @@ pub(super) fn leaving(object: &Vertex, dependents: &[Found]) -> Step {
 
 /// Plans for an object with owners. `found` is in the order of its references, and `dependents` has, for each
 /// dependent, whether that waits for its own.
-pub(super) fn staying(object: &Vertex, found: &[Owner], dependents: &[bool]) -> Step {
+pub(super) fn plan_live(object: &Vertex, found: &[Owner], dependents: &[bool]) -> Step {
     let uids = |wanted: &[Owner]| -> Vec<String> {
         let pairs = object.owners.iter().zip(found);
         pairs.filter(|(_, owner)| wanted.contains(owner)).map(|(r, _)| r.uid.clone()).collect()
@@ -68,16 +68,16 @@ pub(super) fn staying(object: &Vertex, found: &[Owner], dependents: &[bool]) -> 
         return if rest.is_empty() { Step::Nothing } else { Step::Disown(rest) };
     }
     if found.contains(&Owner::Waiting) && !dependents.is_empty() {
-        return Step::Delete { how: Propagation::Foreground, unblock: dependents.contains(&true) };
+        return Step::Delete { propagation: Propagation::Foreground, unblock: dependents.contains(&true) };
     }
-    let how = if object.orphan {
+    let propagation = if object.orphan {
         Propagation::Orphan
     } else if object.foreground {
         Propagation::Foreground
     } else {
         Propagation::Background
     };
-    Step::Delete { how, unblock: false }
+    Step::Delete { propagation, unblock: false }
 }
 
 #[cfg(test)]
@@ -111,39 +111,39 @@ mod tests {
     }
 
     #[test]
-    fn without_owners_that_exist_it_goes() {
-        let delete = |how| Step::Delete { how, unblock: false };
-        assert_eq!(staying(&owned(&["a"]), &[Owner::Absent], &[]), delete(Propagation::Background));
-        assert_eq!(staying(&owned(&["a"]), &[Owner::Waiting], &[]), delete(Propagation::Background));
-        assert_eq!(staying(&owned(&["a"]), &[Owner::Waiting], &[false]), delete(Propagation::Foreground));
+    fn an_object_without_existing_owners_is_deleted() {
+        let delete = |propagation| Step::Delete { propagation, unblock: false };
+        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Absent], &[]), delete(Propagation::Background));
+        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Waiting], &[]), delete(Propagation::Background));
+        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Waiting], &[false]), delete(Propagation::Foreground));
         assert_eq!(
-            staying(&owned(&["a"]), &[Owner::Waiting], &[true]),
-            Step::Delete { how: Propagation::Foreground, unblock: true }
+            plan_live(&owned(&["a"]), &[Owner::Waiting], &[true]),
+            Step::Delete { propagation: Propagation::Foreground, unblock: true }
         );
     }
 
     #[test]
     fn one_owner_that_exists_keeps_it() {
-        assert_eq!(staying(&owned(&["a"]), &[Owner::Solid], &[]), Step::Nothing);
-        assert_eq!(staying(&owned(&["a", "b"]), &[Owner::Solid, Owner::Absent], &[]), Step::Disown(vec!["b".into()]));
-        assert_eq!(staying(&owned(&["a"]), &[Owner::Unknown], &[]), Step::Nothing);
+        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Solid], &[]), Step::Nothing);
+        assert_eq!(plan_live(&owned(&["a", "b"]), &[Owner::Solid, Owner::Absent], &[]), Step::Disown(vec!["b".into()]));
+        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Unknown], &[]), Step::Nothing);
     }
 
     #[test]
-    fn a_foreground_deletion_waits_for_what_blocks_it() {
+    fn a_foreground_deletion_waits_for_blocking_dependents() {
         let owner = object(
             json!({"name": "o", "uid": "o", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [FOREGROUND]}),
         );
-        assert_eq!(leaving(&owner, &[dependent(false), dependent(true)]), Step::Foreground(vec![1]));
-        assert_eq!(leaving(&owner, &[dependent(false)]), Step::Finish(FOREGROUND));
+        assert_eq!(plan_terminating(&owner, &[dependent(false), dependent(true)]), Step::Foreground(vec![1]));
+        assert_eq!(plan_terminating(&owner, &[dependent(false)]), Step::Finish(FOREGROUND));
     }
 
     #[test]
-    fn orphans_are_let_go_first() {
+    fn dependents_are_orphaned_first() {
         let owner = object(
             json!({"name": "o", "uid": "o", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [ORPHAN]}),
         );
-        assert_eq!(leaving(&owner, &[dependent(true)]), Step::Orphan(vec![0]));
-        assert_eq!(leaving(&owner, &[]), Step::Finish(ORPHAN));
+        assert_eq!(plan_terminating(&owner, &[dependent(true)]), Step::Orphan(vec![0]));
+        assert_eq!(plan_terminating(&owner, &[]), Step::Finish(ORPHAN));
     }
 }

@@ -66,7 +66,7 @@ impl<'a> Progress<'a> {
                 .filter_map(|pod| Some((Attempt::of(spec, pod).index?, &**pod)))
         };
 
-        // The API server rejects an index in both sets, so the first result stands.
+        // The API server rejects an index in both sets, so the first result wins.
         let already_failed = parse(&status.failed_indexes);
         let succeeded = tracked().filter(|(index, pod)| pod::has_succeeded(pod) && !already_failed.contains(*index));
         self.succeeded_indexes = parse(&status.completed_indexes).with(succeeded.map(|(index, _)| index));

@@ -28,7 +28,7 @@ impl Found {
     }
 }
 
-struct Verdict {
+struct Check {
     kind: &'static str,
     problem: Option<(&'static str, String)>,
     fine: (&'static str, &'static str),
@@ -37,19 +37,19 @@ struct Verdict {
 /// The new conditions, or `None` if they are unchanged.
 pub(super) fn update(before: &[NamespaceCondition], found: &Found, now: Timestamp) -> Option<Vec<NamespaceCondition>> {
     let mut conditions = before.to_vec();
-    for verdict in verdicts(found) {
-        let (status, reason, message) = match verdict.problem {
+    for check in checks(found) {
+        let (status, reason, message) = match check.problem {
             Some((reason, message)) => ("True", reason, message),
-            None => ("False", verdict.fine.0, verdict.fine.1.to_owned()),
+            None => ("False", check.fine.0, check.fine.1.to_owned()),
         };
         let next = NamespaceCondition {
-            type_: verdict.kind.to_owned(),
+            type_: check.kind.to_owned(),
             status: status.to_owned(),
             reason: Some(reason.to_owned()),
             message: Some(message),
             last_transition_time: Some(Time(now)),
         };
-        match conditions.iter_mut().find(|c| c.type_ == verdict.kind) {
+        match conditions.iter_mut().find(|c| c.type_ == check.kind) {
             None => conditions.push(next),
             Some(old) => {
                 let since = if old.status == next.status { old.last_transition_time.take() } else { None };
@@ -60,16 +60,16 @@ pub(super) fn update(before: &[NamespaceCondition], found: &Found, now: Timestam
     (conditions != before).then_some(conditions)
 }
 
-fn verdicts(found: &Found) -> [Verdict; 5] {
+fn checks(found: &Found) -> [Check; 5] {
     // Other resources are not reported while Pods remain.
     let totals = !found.waits_for_pods;
-    let list = |counts: &BTreeMap<String, usize>, word: &str| {
+    let list = |counts: &BTreeMap<String, usize>, verb: &str| {
         let each: Vec<_> =
-            counts.iter().map(|(what, count)| format!("{what} {word} {count} resource instances")).collect();
+            counts.iter().map(|(name, count)| format!("{name} {verb} {count} resource instances")).collect();
         each.join(", ")
     };
     let undiscovered = (!found.undiscovered.is_empty()).then(|| {
-        let each: Vec<_> = found.undiscovered.iter().map(|(group, why)| format!("{group}: {why}")).collect();
+        let each: Vec<_> = found.undiscovered.iter().map(|(group, reason)| format!("{group}: {reason}")).collect();
         let text = format!(
             "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
             each.len(),
@@ -91,27 +91,27 @@ fn verdicts(found: &Found) -> [Verdict; 5] {
         ("SomeFinalizersRemain", text)
     });
     [
-        Verdict {
+        Check {
             kind: "NamespaceDeletionDiscoveryFailure",
             problem: undiscovered,
             fine: ("ResourcesDiscovered", "All resources successfully discovered"),
         },
-        Verdict {
+        Check {
             kind: "NamespaceDeletionGroupVersionParsingFailure",
             problem: None,
             fine: ("ParsedGroupVersions", "All legacy kube types successfully parsed"),
         },
-        Verdict {
+        Check {
             kind: "NamespaceDeletionContentFailure",
             problem: failed,
             fine: ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
         },
-        Verdict {
+        Check {
             kind: "NamespaceContentRemaining",
             problem: remaining,
             fine: ("ContentRemoved", "All content successfully removed"),
         },
-        Verdict {
+        Check {
             kind: "NamespaceFinalizersRemaining",
             problem: finalizers,
             fine: ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finalizer_holds_the_namespace_up() {
+    fn a_finalizer_blocks_namespace_deletion() {
         let found = Found {
             remaining: BTreeMap::from([("configmaps.".to_owned(), 1)]),
             finalizers: BTreeMap::from([("example.com/hold".to_owned(), 1)]),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_end_are_not_told_as_remaining() {
+    fn terminating_pods_are_not_reported_as_remaining() {
         let found =
             Found { remaining: BTreeMap::from([("pods.".to_owned(), 1)]), waits_for_pods: true, ..Found::default() };
         let conditions = update(&[], &found, Timestamp::UNIX_EPOCH).unwrap();

@@ -67,7 +67,7 @@ impl Reconciler for Namespaces {
         if !found.failures.is_empty() || !found.undiscovered.is_empty() {
             return Err(ReconcileError::other(format!("{} is not empty yet: {found:?}", key.name)));
         }
-        Ok(Action::RequeueAfter(self.patience(&namespace).await))
+        Ok(Action::RequeueAfter(self.requeue_delay(&namespace).await))
     }
 }
 
@@ -124,7 +124,7 @@ impl Namespaces {
         match round.await {
             Ok(left) if left.is_empty() => {}
             Ok(left) => {
-                // As upstream names a resource, also that of the core group: with a dot.
+                // Upstream's format, which has a trailing dot for the core group.
                 let name = format!("{}.{}", served.resource.plural, served.resource.group);
                 found.remaining.insert(name, left.len());
                 let mut each: BTreeMap<String, usize> = BTreeMap::new();
@@ -152,7 +152,7 @@ impl Namespaces {
     }
 
     /// When to check again. Pods may use their whole grace period, and no event signals completion.
-    async fn patience(&self, namespace: &Namespace) -> Duration {
+    async fn requeue_delay(&self, namespace: &Namespace) -> Duration {
         let name = namespace.key().name;
         let listed = self.client.namespaced::<Pod>(&name).list(&ListParams::default()).await;
         let graces = listed.iter().flat_map(|l| &l.items).filter(|p| !pods::is_finished(p));

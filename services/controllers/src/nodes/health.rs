@@ -21,7 +21,7 @@ pub(super) struct Health {
     uid: String,
     heartbeat: Option<Timestamp>,
     renewed: Option<Timestamp>,
-    last_sign: Instant,
+    last_heartbeat: Instant,
 }
 
 /// A node's current heartbeat timestamps.
@@ -41,8 +41,8 @@ impl Heartbeats {
 }
 
 impl Health {
-    pub(super) fn new(uid: &str, signs: Heartbeats, now: Instant) -> Self {
-        Self { uid: uid.to_owned(), heartbeat: signs.heartbeat, renewed: signs.renewed, last_sign: now }
+    pub(super) fn new(uid: &str, heartbeats: Heartbeats, now: Instant) -> Self {
+        Self { uid: uid.to_owned(), heartbeat: heartbeats.heartbeat, renewed: heartbeats.renewed, last_heartbeat: now }
     }
 
     /// Whether this is about the node with this UID, and not an earlier one of the same name.
@@ -51,19 +51,19 @@ impl Health {
     }
 
     /// Records the current timestamps, and returns the time since the last heartbeat.
-    pub(super) fn see(&mut self, signs: Heartbeats, now: Instant) -> Duration {
-        let renewed = signs.renewed > self.renewed;
-        if signs.heartbeat != self.heartbeat || renewed {
-            self.last_sign = now;
+    pub(super) fn observe(&mut self, heartbeats: Heartbeats, now: Instant) -> Duration {
+        let renewed = heartbeats.renewed > self.renewed;
+        if heartbeats.heartbeat != self.heartbeat || renewed {
+            self.last_heartbeat = now;
         }
-        self.heartbeat = signs.heartbeat;
-        self.renewed = signs.renewed.or(self.renewed);
-        now.saturating_duration_since(self.last_sign)
+        self.heartbeat = heartbeats.heartbeat;
+        self.renewed = heartbeats.renewed.or(self.renewed);
+        now.saturating_duration_since(self.last_heartbeat)
     }
 
     /// Restarts the grace period, after a time in which no heartbeat could be observed.
-    pub(super) fn excuse(&mut self, now: Instant) {
-        self.last_sign = now;
+    pub(super) fn restart_grace_period(&mut self, now: Instant) {
+        self.last_heartbeat = now;
     }
 }
 
@@ -108,33 +108,33 @@ mod tests {
     }
 
     #[test]
-    fn signs_of_life_count_from_when_they_are_seen() {
+    fn heartbeats_are_timed_from_their_observation() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let mut health = Health::new("u", Heartbeats { heartbeat: at(1), renewed: at(1) }, start);
-        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(1) }, after(30)), Duration::from_secs(30));
-        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(31)), Duration::ZERO);
-        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(41)), Duration::from_secs(10));
+        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(1) }, after(30)), Duration::from_secs(30));
+        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(31)), Duration::ZERO);
+        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(41)), Duration::from_secs(10));
         // An older Lease, as after a restore, is not a heartbeat. A different status time is.
-        assert_eq!(health.see(Heartbeats { heartbeat: at(1), renewed: at(4) }, after(42)), Duration::from_secs(11));
-        assert_eq!(health.see(Heartbeats { heartbeat: at(0), renewed: at(4) }, after(43)), Duration::ZERO);
+        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(4) }, after(42)), Duration::from_secs(11));
+        assert_eq!(health.observe(Heartbeats { heartbeat: at(0), renewed: at(4) }, after(43)), Duration::ZERO);
     }
 
     #[test]
-    fn a_silent_node_is_unknown() {
+    fn an_unresponsive_node_is_unknown() {
         let node: Node = serde_json::from_value(json!({"metadata": {"name": "n"}, "status": {"conditions": [
             {"type": "Ready", "status": "True", "reason": "KubeletReady"},
             {"type": "NetworkUnavailable", "status": "False"},
         ]}}))
         .unwrap();
-        let mut silent = node.clone();
+        let mut unresponsive = node.clone();
         let conditions = unknown(&node, Timestamp::UNIX_EPOCH).unwrap();
         let ready = conditions.iter().find(|c| c.type_ == "Ready").unwrap();
         assert_eq!((ready.status.as_str(), ready.reason.as_deref()), ("Unknown", Some("NodeStatusUnknown")));
         let memory = conditions.iter().find(|c| c.type_ == "MemoryPressure").unwrap();
         assert_eq!(memory.reason.as_deref(), Some("NodeStatusNeverUpdated"));
         assert_eq!(conditions.iter().find(|c| c.type_ == "NetworkUnavailable").unwrap().status, "False");
-        silent.status.as_mut().unwrap().conditions = Some(conditions);
-        assert_eq!(unknown(&silent, Timestamp::UNIX_EPOCH), None);
+        unresponsive.status.as_mut().unwrap().conditions = Some(conditions);
+        assert_eq!(unknown(&unresponsive, Timestamp::UNIX_EPOCH), None);
     }
 }

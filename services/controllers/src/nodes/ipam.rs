@@ -12,7 +12,7 @@ use trireme_client::{
 };
 use trireme_machinery::cidr::Cidr;
 
-use super::tell_status;
+use super::record_status_event;
 use crate::cluster::Cluster;
 
 const NAME: &str = "node-ipam";
@@ -95,8 +95,8 @@ impl Reconciler for Ipam {
             return Ok(Action::Done);
         };
         let Some(range) = self.choose(&key.name) else {
-            tell_status(&self.events, &node, "CIDRNotAvailable");
-            return Err(ReconcileError::other("no range of pod addresses is left"));
+            record_status_event(&self.events, &node, "CIDRNotAvailable");
+            return Err(ReconcileError::other("no Pod CIDR is available"));
         };
         let patch = json!({
             "metadata": {"uid": node.uid(), "resourceVersion": node.metadata.resource_version},
@@ -106,7 +106,7 @@ impl Reconciler for Ipam {
             Ok(_) => Ok(Action::Done),
             Err(error) => {
                 if !error.is_conflict() && !error.is_outcome_unknown() {
-                    tell_status(&self.events, &node, "CIDRAssignmentFailed");
+                    record_status_event(&self.events, &node, "CIDRAssignmentFailed");
                 }
                 Err(error.into())
             }
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_given_in_order_and_once() {
+    fn ranges_are_allocated_in_order_and_once() {
         let ranges = Ranges::parse("10.244.0.0/16", 24).unwrap();
         assert_eq!(ranges.free([]).unwrap(), "10.244.0.0/24");
         assert_eq!(ranges.free(["10.244.0.0/24", "10.244.2.0/24"]).unwrap(), "10.244.1.0/24");
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_of_a_node_that_went_is_free() {
+    fn the_range_of_a_deleted_node_is_released() {
         let node = |name: &str, range: Option<&str>| -> Arc<Node> {
             Arc::new(serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"podCIDR": range}})).unwrap())
         };

@@ -14,10 +14,10 @@ use trireme_client::{
 };
 
 use super::health::{self, Heartbeats};
-use super::seen::Seen;
+use super::monitor::Monitor;
 use super::taints;
 use super::zones::Rates;
-use super::{tell_event, tell_status};
+use super::{record_event, record_status_event};
 use crate::cluster::Cluster;
 use crate::common::conditions;
 
@@ -36,7 +36,7 @@ struct Nodes {
     period: Duration,
     grace: Duration,
     startup: Duration,
-    seen: Mutex<Seen>,
+    monitor: Mutex<Monitor>,
 }
 
 /// Builds the controller and its reconciler.
@@ -59,7 +59,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         period: config.node_monitor_period,
         grace: config.node_monitor_grace_period,
         startup: config.node_startup_grace_period,
-        seen: Mutex::new(Seen::new(config.node_monitor_period, rates)),
+        monitor: Mutex::new(Monitor::new(config.node_monitor_period, rates)),
     };
     (controller, Arc::new(reconciler))
 }
@@ -68,17 +68,22 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 impl Reconciler for Nodes {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(node) = self.nodes.get(key) else {
-            if let Some(node) = self.seen.lock().forget(&key.name) {
-                tell_event(&self.events, &node, "RemovingNode", &format!("Removing Node {} from Controller", key.name));
+            if let Some(node) = self.monitor.lock().forget(&key.name) {
+                record_event(
+                    &self.events,
+                    &node,
+                    "RemovingNode",
+                    &format!("Removing Node {} from Controller", key.name),
+                );
             }
             return Ok(Action::Done);
         };
-        let node = if self.is_silent(&node) && self.is_really_silent(&node).await? {
+        let node = if self.is_unresponsive(&node) && self.confirm_unresponsive(&node).await? {
             self.mark_unknown(node).await?
         } else {
             node
         };
-        let wait = self.put_right(&node).await?;
+        let wait = self.sync_labels_and_taints(&node).await?;
         Ok(Action::RequeueAfter(wait.map_or(self.period, |w| w.min(self.period))))
     }
 }
@@ -90,25 +95,25 @@ impl Nodes {
     }
 
     /// Whether the cached heartbeats are older than the grace period.
-    fn is_silent(&self, node: &Arc<Node>) -> bool {
+    fn is_unresponsive(&self, node: &Arc<Node>) -> bool {
         let name = node.key().name;
-        let signs = Heartbeats::of(node, self.renewed(&name));
-        let Some(silence) = self.seen.lock().look(node, signs, Instant::now()) else {
-            tell_event(&self.events, node, "RegisteredNode", &format!("Registered Node {name} in Controller"));
+        let heartbeats = Heartbeats::of(node, self.renewed(&name));
+        let Some(since_heartbeat) = self.monitor.lock().observe(node, heartbeats, Instant::now()) else {
+            record_event(&self.events, node, "RegisteredNode", &format!("Registered Node {name} in Controller"));
             return false;
         };
-        silence > health::grace(node, self.grace, self.startup)
+        since_heartbeat > health::grace(node, self.grace, self.startup)
     }
 
     /// Reads the Lease from the API server, since the informer may be behind or disconnected.
-    async fn is_really_silent(&self, node: &Node) -> Result<bool, Error> {
+    async fn confirm_unresponsive(&self, node: &Node) -> Result<bool, Error> {
         let lease = self.client.namespaced::<Lease>(LEASES).get_opt(&node.key().name).await;
-        let mut seen = self.seen.lock();
+        let mut monitor = self.monitor.lock();
         if lease.as_ref().is_err_and(Error::is_outcome_unknown) {
-            seen.unanswered();
+            monitor.record_read_failure();
         }
         let renewed = lease?.and_then(|l| l.spec?.renew_time).map(|t| t.0);
-        Ok(seen.answered(node, Heartbeats::of(node, renewed), Instant::now()))
+        Ok(monitor.record_read(node, Heartbeats::of(node, renewed), Instant::now()))
     }
 
     async fn mark_unknown(&self, node: Arc<Node>) -> Result<Arc<Node>, Error> {
@@ -121,14 +126,14 @@ impl Nodes {
         }));
         let next = self.client.api::<Node>().patch_status(&node.key().name, &PatchParams::default(), &patch).await?;
         if was_ready {
-            tell_status(&self.events, &next, "NodeNotReady");
+            record_status_event(&self.events, &next, "NodeNotReady");
         }
         Ok(Arc::new(next))
     }
 
     /// Updates taints and labels. Returns a requeue delay if a taint is rate-limited.
-    async fn put_right(&self, node: &Node) -> Result<Option<Duration>, Error> {
-        let (eviction, wait) = self.seen.lock().eviction(node, || self.nodes.list(), Instant::now());
+    async fn sync_labels_and_taints(&self, node: &Node) -> Result<Option<Duration>, Error> {
+        let (eviction, wait) = self.monitor.lock().eviction(node, || self.nodes.list(), Instant::now());
         let mut patch = serde_json::Map::new();
         if let Some(taints) = taints::plan(node, eviction, self.clock.now_seconds()) {
             patch.insert("spec".to_owned(), json!({"taints": taints}));

@@ -3,9 +3,9 @@
 mod health;
 pub(crate) mod ipam;
 pub(crate) mod lifecycle;
+mod monitor;
 pub(crate) mod pod_gc;
 pub(crate) mod readiness;
-mod seen;
 mod taints;
 pub(crate) mod tolerations;
 pub(crate) mod ttl;
@@ -25,12 +25,12 @@ fn reference(node: &Node) -> ObjectReference {
     }
 }
 
-fn tell_event(events: &EventRecorder, node: &Node, reason: &str, what: &str) {
+fn record_event(events: &EventRecorder, node: &Node, reason: &str, message: &str) {
     let name = node.metadata.name.as_deref().unwrap_or_default();
-    events.event_for(reference(node), EventType::Normal, reason, format!("Node {name} event: {what}"));
+    events.event_for(reference(node), EventType::Normal, reason, format!("Node {name} event: {message}"));
 }
 
-fn tell_status(events: &EventRecorder, node: &Node, status: &str) {
+fn record_status_event(events: &EventRecorder, node: &Node, status: &str) {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     events.event_for(reference(node), EventType::Normal, status, format!("Node {name} status is now: {status}"));
 }

@@ -21,7 +21,7 @@ use crate::common::pods;
 use crate::slim::Pod;
 
 const NAME: &str = "pod-garbage-collector";
-const ENDED: &str = "ended-pods";
+const TERMINATED: &str = "ended-pods";
 /// How often terminated Pods are counted, and how long a deleted, unscheduled Pod is left alone.
 const PERIOD: Duration = Duration::from_secs(20);
 /// How long to wait for a missing node, which may be registering again or not be cached yet.
@@ -29,9 +29,9 @@ const QUARANTINE: Duration = Duration::from_secs(40);
 
 /// The reason to delete a Pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Why {
+enum Reason {
     NodeGone,
-    NeverPlaced,
+    Unscheduled,
 }
 
 fn node_of(pod: &Pod) -> &str {
@@ -39,14 +39,14 @@ fn node_of(pod: &Pod) -> &str {
 }
 
 /// A reason to collect the Pod, according to the informers.
-fn doubt(pod: &Pod, nodes: &Store<Node>) -> Option<Why> {
+fn gc_reason(pod: &Pod, nodes: &Store<Node>) -> Option<Reason> {
     match node_of(pod) {
-        "" => pod.is_deleting().then_some(Why::NeverPlaced),
-        node => nodes.find("", node).is_none().then_some(Why::NodeGone),
+        "" => pod.is_deleting().then_some(Reason::Unscheduled),
+        node => nodes.find("", node).is_none().then_some(Reason::NodeGone),
     }
 }
 
-// --- pods of no node
+// --- orphaned Pods
 
 struct Orphans {
     client: Client,
@@ -64,9 +64,9 @@ impl Missing {
     /// The remaining quarantine of a missing node's Pods. Each Pod checks again when it ends, so an entry that is not
     /// checked means that the node returned or has no Pods.
     fn quarantine(&mut self, node: &str, now: Instant) -> Duration {
-        self.0.retain(|_, (_, asked)| now.saturating_duration_since(*asked) < 2 * QUARANTINE);
-        let (since, asked) = self.0.entry(node.to_owned()).or_insert((now, now));
-        *asked = now;
+        self.0.retain(|_, (_, checked)| now.saturating_duration_since(*checked) < 2 * QUARANTINE);
+        let (since, checked) = self.0.entry(node.to_owned()).or_insert((now, now));
+        *checked = now;
         QUARANTINE.saturating_sub(now.saturating_duration_since(*since))
     }
 
@@ -82,7 +82,7 @@ pub(crate) fn orphans(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (all, known) = (pods.store(), nodes.store());
     let controller = cluster
         .controller(NAME)
-        .watch(&pods, move |pod| if doubt(pod, &known).is_some() { vec![pod.key()] } else { Vec::new() })
+        .watch(&pods, move |pod| if gc_reason(pod, &known).is_some() { vec![pod.key()] } else { Vec::new() })
         .depends_on(&nodes, move |change| match change {
             Change::Added(node) | Change::Deleted(node) => {
                 all.by_index(POD_NODE, &node.key().name).iter().map(|pod| pod.key()).collect()
@@ -103,14 +103,14 @@ pub(crate) fn orphans(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
 impl Reconciler for Orphans {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(pod) = self.pods.get(key) else { return Ok(Action::Done) };
-        let Some(why) = doubt(&pod, &self.nodes) else {
+        let Some(cause) = gc_reason(&pod, &self.nodes) else {
             self.missing.lock().found(node_of(&pod));
             return Ok(Action::Done);
         };
-        let left = match why {
-            Why::NodeGone => self.missing.lock().quarantine(node_of(&pod), Instant::now()),
+        let left = match cause {
+            Reason::NodeGone => self.missing.lock().quarantine(node_of(&pod), Instant::now()),
             // A scheduler may be binding it right now.
-            Why::NeverPlaced => {
+            Reason::Unscheduled => {
                 let deleted = pod.metadata.deletion_timestamp.as_ref().map(|time| time.0).unwrap_or_default();
                 PERIOD.saturating_sub(self.clock.since(deleted))
             }
@@ -119,23 +119,23 @@ impl Reconciler for Orphans {
             return Ok(Action::RequeueAfter(left));
         }
         // Confirm with the API server that the node is gone.
-        if why == Why::NodeGone && self.client.api::<Node>().get_opt(node_of(&pod)).await?.is_some() {
+        if cause == Reason::NodeGone && self.client.api::<Node>().get_opt(node_of(&pod)).await?.is_some() {
             return Ok(Action::RequeueAfter(QUARANTINE));
         }
-        self.collect(&pod, why).await?;
+        self.collect(&pod, cause).await?;
         Ok(Action::Done)
     }
 }
 
 impl Orphans {
-    async fn collect(&self, pod: &Pod, why: Why) -> Result<(), Error> {
+    async fn collect(&self, pod: &Pod, cause: Reason) -> Result<(), Error> {
         let key = pod.key();
         let api = self.client.namespaced::<Pod>(&key.namespace);
         let gone = |error: &Error| error.is_not_found() || error.is_conflict();
         if !pods::is_finished(pod) {
             // No kubelet will ever report its termination.
             let mut status = json!({"phase": "Failed"});
-            if why == Why::NodeGone {
+            if cause == Reason::NodeGone {
                 status["conditions"] = json!([PodCondition {
                     type_: "DisruptionTarget".to_owned(),
                     status: "True".to_owned(),
@@ -166,21 +166,21 @@ async fn delete(client: &Client, pod: &impl Object) -> Result<(), Error> {
     }
 }
 
-// --- pods that have ended
+// --- terminated Pods
 
-struct Ended {
+struct TerminatedPods {
     client: Client,
     pods: Store<MetaObject>,
     threshold: usize,
 }
 
 /// Builds the controller that keeps at most `--terminated-pod-gc-threshold` terminated Pods. It has a single key.
-pub(crate) fn ended(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
+pub(crate) fn terminated(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let threshold = usize::try_from(cluster.config.terminated_pod_gc_threshold).unwrap_or(usize::MAX);
     let others = ["Pending", "Running", "Unknown"].map(|phase| format!("status.phase!={phase}")).join(",");
     let pods = cluster.metadata(&ApiResource::of::<Pod>(), |informer| informer.fields(others).transform(strip));
-    let controller = cluster.leading(ENDED).quiet().reads(&pods).always(ObjectKey::cluster("pods"));
-    let reconciler = Ended { client: cluster.client.clone(), pods: pods.store(), threshold };
+    let controller = cluster.leading(TERMINATED).quiet().reads(&pods).always(ObjectKey::cluster("pods"));
+    let reconciler = TerminatedPods { client: cluster.client.clone(), pods: pods.store(), threshold };
     (controller, Arc::new(reconciler))
 }
 
@@ -192,14 +192,14 @@ fn strip(pod: &mut MetaObject) {
 }
 
 /// The Pods beyond the limit, oldest first.
-fn superfluous(mut ended: Vec<Arc<MetaObject>>, threshold: usize) -> Vec<Arc<MetaObject>> {
-    ended.sort_by_cached_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|time| time.0), pod.key()));
-    ended.truncate(ended.len().saturating_sub(threshold));
-    ended
+fn superfluous(mut terminated: Vec<Arc<MetaObject>>, threshold: usize) -> Vec<Arc<MetaObject>> {
+    terminated.sort_by_cached_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|time| time.0), pod.key()));
+    terminated.truncate(terminated.len().saturating_sub(threshold));
+    terminated
 }
 
 #[async_trait::async_trait]
-impl Reconciler for Ended {
+impl Reconciler for TerminatedPods {
     async fn reconcile(&self, _: &ObjectKey) -> Result<Action, ReconcileError> {
         if self.pods.len() > self.threshold {
             for pod in superfluous(self.pods.list(), self.threshold) {
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_of_no_node_are_in_doubt() {
+    fn orphaned_pods_are_candidates() {
         let node: Node = serde_json::from_value(json!({"metadata": {"name": "n1"}})).unwrap();
         let nodes = Store::of(Vec::new(), [node]);
         let pod = |node: &str, deleting: bool| -> Pod {
@@ -227,15 +227,15 @@ mod tests {
             let spec = json!({"nodeName": node, "containers": []});
             serde_json::from_value(json!({"metadata": {"deletionTimestamp": deleted}, "spec": spec})).unwrap()
         };
-        assert_eq!(doubt(&pod("n1", false), &nodes), None);
-        assert_eq!(doubt(&pod("n1", true), &nodes), None);
-        assert_eq!(doubt(&pod("n9", false), &nodes), Some(Why::NodeGone));
-        assert_eq!(doubt(&pod("", true), &nodes), Some(Why::NeverPlaced));
-        assert_eq!(doubt(&pod("", false), &nodes), None);
+        assert_eq!(gc_reason(&pod("n1", false), &nodes), None);
+        assert_eq!(gc_reason(&pod("n1", true), &nodes), None);
+        assert_eq!(gc_reason(&pod("n9", false), &nodes), Some(Reason::NodeGone));
+        assert_eq!(gc_reason(&pod("", true), &nodes), Some(Reason::Unscheduled));
+        assert_eq!(gc_reason(&pod("", false), &nodes), None);
     }
 
     #[test]
-    fn each_time_that_a_node_goes_its_pods_are_left_alone() {
+    fn the_quarantine_restarts_whenever_a_node_disappears() {
         let (mut missing, start) = (Missing::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(missing.quarantine("n", at(0)), QUARANTINE);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_pods_are_kept_up_to_a_limit() {
+    fn terminated_pods_are_retained_up_to_a_limit() {
         let pod = |age: u32| -> Arc<MetaObject> {
             let created = format!("2026-01-0{}T00:00:00Z", 9 - age);
             let meta = json!({"name": format!("p{age}"), "creationTimestamp": created});

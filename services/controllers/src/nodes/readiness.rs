@@ -29,9 +29,9 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let (all, known) = (pods.store(), nodes.store());
     let controller = cluster
         .controller(NAME)
-        .watch(&pods, move |pod| if is_wrong(pod, &known) { vec![pod.key()] } else { Vec::new() })
+        .watch(&pods, move |pod| if is_stale_ready(pod, &known) { vec![pod.key()] } else { Vec::new() })
         .depends_on(&nodes, move |change| match change {
-            Change::Added(node) | Change::Updated { new: node, .. } if is_silent(node) => {
+            Change::Added(node) | Change::Updated { new: node, .. } if is_unresponsive(node) => {
                 let pods = all.by_index(POD_NODE, &node.key().name);
                 pods.iter().filter(|pod| pods::is_ready(pod)).map(|pod| pod.key()).collect()
             }
@@ -47,20 +47,22 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-fn is_silent(node: &Node) -> bool {
+fn is_unresponsive(node: &Node) -> bool {
     conditions::of_node(node, "Ready").is_some_and(|condition| condition.status == "Unknown")
 }
 
 /// Whether the Pod is marked ready although its node is unresponsive.
-fn is_wrong(pod: &Pod, nodes: &Store<Node>) -> bool {
+fn is_stale_ready(pod: &Pod, nodes: &Store<Node>) -> bool {
     let node = || nodes.find("", pod.spec.as_ref()?.node_name.as_deref()?);
-    pods::is_ready(pod) && node().is_some_and(|node| is_silent(&node))
+    pods::is_ready(pod) && node().is_some_and(|node| is_unresponsive(&node))
 }
 
 #[async_trait::async_trait]
 impl Reconciler for Readiness {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let Some(pod) = self.pods.get(key).filter(|pod| is_wrong(pod, &self.nodes)) else { return Ok(Action::Done) };
+        let Some(pod) = self.pods.get(key).filter(|pod| is_stale_ready(pod, &self.nodes)) else {
+            return Ok(Action::Done);
+        };
         let patch = Patch::Strategic(json!({
             // Conditional on the cached version.
             "metadata": {"uid": pod.uid(), "resourceVersion": pod.metadata.resource_version},
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ready_pod_of_a_silent_node_is_wrong() {
+    fn a_ready_pod_on_an_unresponsive_node_is_stale() {
         let node = |name: &str, ready: &str| -> Node {
             let conditions = json!([{"type": "Ready", "status": ready}]);
             serde_json::from_value(json!({"metadata": {"name": name}, "status": {"conditions": conditions}})).unwrap()
@@ -94,11 +96,11 @@ mod tests {
             let spec = json!({"nodeName": node, "containers": []});
             serde_json::from_value(json!({"spec": spec, "status": {"conditions": conditions}})).unwrap()
         };
-        assert!(is_wrong(&pod(Some("silent"), "True"), &nodes));
-        assert!(!is_wrong(&pod(Some("silent"), "False"), &nodes));
+        assert!(is_stale_ready(&pod(Some("silent"), "True"), &nodes));
+        assert!(!is_stale_ready(&pod(Some("silent"), "False"), &nodes));
         // A node that reports itself not ready still reports its Pods.
         for node in [Some("well"), Some("ill"), Some("gone"), None] {
-            assert!(!is_wrong(&pod(node, "True"), &nodes), "{node:?}");
+            assert!(!is_stale_ready(&pod(node, "True"), &nodes), "{node:?}");
         }
     }
 }

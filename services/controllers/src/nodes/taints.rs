@@ -25,7 +25,7 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
 pub(super) enum Eviction {
     /// The taint for its Ready condition may be added.
     Allowed,
-    /// A taint that is there may change, none may be added.
+    /// An existing taint may change, but none may be added.
     Held,
     /// The taint is removed: all nodes appear down, so the fault is probably in the control plane.
     Suspended,
@@ -53,7 +53,7 @@ fn of(node: &Node) -> Vec<Taint> {
     node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default()
 }
 
-fn is_ours(taint: &Taint) -> bool {
+fn is_managed(taint: &Taint) -> bool {
     let key = taint.key.as_str();
     match taint.effect.as_str() {
         NO_SCHEDULE => key == UNSCHEDULABLE || BY_CONDITION.iter().any(|(_, _, t)| *t == key),
@@ -85,8 +85,11 @@ pub(super) fn plan(node: &Node, eviction: Eviction, now: Timestamp) -> Option<Ve
         wanted.push((taint, NO_EXECUTE));
     }
     let is_wanted = |t: &Taint| wanted.iter().any(|(key, effect)| *key == t.key && *effect == t.effect);
-    let mut after: Vec<Taint> =
-        before.iter().filter(|t| !is_ours(t) || is_wanted(t) || (unreported && t.key == NOT_READY)).cloned().collect();
+    let mut after: Vec<Taint> = before
+        .iter()
+        .filter(|t| !is_managed(t) || is_wanted(t) || (unreported && t.key == NOT_READY))
+        .cloned()
+        .collect();
     for (key, effect) in wanted {
         if !after.iter().any(|t| t.key == key && t.effect == effect) {
             after.push(Taint {
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_nodes_look_dead_nothing_is_evicted() {
+    fn a_full_disruption_suspends_evictions() {
         let tainted =
             json!([{"key": UNREACHABLE, "effect": "NoSchedule"}, {"key": UNREACHABLE, "effect": "NoExecute"}]);
         assert_eq!(

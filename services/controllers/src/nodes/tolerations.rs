@@ -1,5 +1,5 @@
-//! Eviction by taints: a pod that does not tolerate a NoExecute taint of its node is deleted, at once or when its
-//! toleration ends.
+//! Taint-based eviction: a Pod that does not tolerate a NoExecute taint of its node is deleted, immediately or when its
+//! toleration expires.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -185,12 +185,12 @@ mod tests {
         }
     }
 
-    fn ends(tolerations: &[Toleration], taints: &[Taint]) -> Option<i64> {
+    fn eviction_time(tolerations: &[Toleration], taints: &[Taint]) -> Option<i64> {
         end(tolerations, taints, Timestamp::UNIX_EPOCH, None).map(Timestamp::as_second)
     }
 
     #[test]
-    fn a_pod_that_comes_after_the_taint_has_its_whole_time() {
+    fn a_pod_bound_after_the_taint_gets_its_full_toleration() {
         let down = [taint("node.kubernetes.io/unreachable", 1000)];
         let tolerated = [tolerates_for("node.kubernetes.io/unreachable", Some(300))];
         let pod = |created: &str, bound: Option<&str>| -> Pod {
@@ -217,25 +217,25 @@ mod tests {
     }
 
     #[test]
-    fn pods_go_when_their_toleration_ends() {
+    fn pods_are_evicted_when_their_toleration_expires() {
         let down = [taint("node.kubernetes.io/unreachable", 1000)];
-        assert_eq!(ends(&[], &[]), None);
-        assert_eq!(ends(&[], &down), Some(1000));
-        assert_eq!(ends(&[tolerates_for("node.kubernetes.io/unreachable", Some(300))], &down), Some(1300));
-        assert_eq!(ends(&[tolerates_for("node.kubernetes.io/unreachable", None)], &down), None);
-        assert_eq!(ends(&[tolerates_for("other", Some(300))], &down), Some(1000));
+        assert_eq!(eviction_time(&[], &[]), None);
+        assert_eq!(eviction_time(&[], &down), Some(1000));
+        assert_eq!(eviction_time(&[tolerates_for("node.kubernetes.io/unreachable", Some(300))], &down), Some(1300));
+        assert_eq!(eviction_time(&[tolerates_for("node.kubernetes.io/unreachable", None)], &down), None);
+        assert_eq!(eviction_time(&[tolerates_for("other", Some(300))], &down), Some(1000));
         let both = [taint("node.kubernetes.io/unreachable", 1000), taint("bad", 1100)];
-        assert_eq!(ends(&[tolerates_for("node.kubernetes.io/unreachable", Some(300))], &both), Some(1100));
+        assert_eq!(eviction_time(&[tolerates_for("node.kubernetes.io/unreachable", Some(300))], &both), Some(1100));
     }
 
     #[test]
     fn an_empty_key_that_exists_tolerates_everything() {
         let all = Toleration { operator: Some("Exists".into()), ..Toleration::default() };
-        assert_eq!(ends(&[all], &[taint("x", 1)]), None);
+        assert_eq!(eviction_time(&[all], &[taint("x", 1)]), None);
         let equal = Toleration { key: Some("x".into()), value: Some("v".into()), ..Toleration::default() };
-        assert_eq!(ends(&[equal], &[taint("x", 1)]), Some(1));
-        // As the scheduler has it: without a key the value alone decides.
+        assert_eq!(eviction_time(&[equal], &[taint("x", 1)]), Some(1));
+        // As in the scheduler, an empty key compares only the value.
         let any_key = Toleration { operator: Some("Equal".into()), ..Toleration::default() };
-        assert_eq!(ends(&[any_key], &[taint("x", 1)]), None);
+        assert_eq!(eviction_time(&[any_key], &[taint("x", 1)]), None);
     }
 }

@@ -63,12 +63,12 @@ pub(super) struct Zones {
 impl Zones {
     pub(super) fn new(nodes: &[Arc<Node>], rates: Rates) -> Self {
         let mut zones = Self { counts: HashMap::new(), nodes: HashMap::new(), rates };
-        nodes.iter().for_each(|node| zones.see(node));
+        nodes.iter().for_each(|node| zones.observe(node));
         zones
     }
 
     /// Records a node's current state.
-    pub(super) fn see(&mut self, node: &Node) {
+    pub(super) fn observe(&mut self, node: &Node) {
         let name = node.key().name;
         if let Some((zone, ready)) = self.nodes.remove(&name)
             && let Some(count) = self.counts.get_mut(&zone)
@@ -101,7 +101,7 @@ impl Zones {
     }
 
     /// Whether no node in any zone is ready, which suggests a fault in the control plane.
-    pub(super) fn all_dark(&self) -> bool {
+    pub(super) fn is_full_disruption(&self) -> bool {
         !self.nodes.is_empty() && self.counts.values().all(|count| count.ready == 0)
     }
 
@@ -118,18 +118,18 @@ impl Zones {
 
 /// A change in whether any node is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum Transition {
     /// No node is ready any more.
-    Dark,
+    FullDisruption,
     /// A node is ready again.
-    Light,
+    Recovered,
 }
 
 /// The change since the last check. Having no ready node at the first check is normal for a new cluster.
-pub(super) fn turn(before: Option<bool>, dark: bool) -> Option<Turn> {
-    match (before, dark) {
-        (Some(false), true) => Some(Turn::Dark),
-        (Some(true), false) => Some(Turn::Light),
+pub(super) fn transition(before: Option<bool>, disrupted: bool) -> Option<Transition> {
+    match (before, disrupted) {
+        (Some(false), true) => Some(Transition::FullDisruption),
+        (Some(true), false) => Some(Transition::Recovered),
         _ => None,
     }
 }
@@ -142,8 +142,8 @@ pub(super) struct Limits {
 
 impl Limits {
     /// Takes the zone's next slot to taint a node, or returns when to retry.
-    pub(super) fn ask(&mut self, zones: &Zones, zone: &str, now: Instant) -> (Eviction, Option<Duration>) {
-        if zones.all_dark() {
+    pub(super) fn try_acquire(&mut self, zones: &Zones, zone: &str, now: Instant) -> (Eviction, Option<Duration>) {
+        if zones.is_full_disruption() {
             return (Eviction::Suspended, None);
         }
         let rate = zones.rate(zone);
@@ -187,41 +187,47 @@ mod tests {
         assert_eq!(state(2, 3), State::Partial);
         assert_eq!(state(3, 3), State::Normal);
         assert_eq!(state(0, 1), State::Full);
-        assert!(Zones::new(&nodes(0, 2), RATES).all_dark());
-        assert!(!Zones::new(&[], RATES).all_dark());
+        assert!(Zones::new(&nodes(0, 2), RATES).is_full_disruption());
+        assert!(!Zones::new(&[], RATES).is_full_disruption());
     }
 
     #[test]
-    fn a_node_counts_as_it_was_seen_last() {
+    fn a_node_counts_with_its_latest_state() {
         let mut zones = Zones::new(&nodes(3, 0), RATES);
         for (number, state) in [(0, State::Normal), (1, State::Normal), (2, State::Full)] {
-            zones.see(&node(number, "False"));
-            zones.see(&node(number, "Unknown"));
+            zones.observe(&node(number, "False"));
+            zones.observe(&node(number, "Unknown"));
             assert_eq!(zones.state(":\0:"), state, "{number}");
         }
-        assert!(zones.all_dark());
+        assert!(zones.is_full_disruption());
         let mut moved = (*node(0, "True")).clone();
         moved.metadata.labels = Some([("topology.kubernetes.io/zone".to_owned(), "b".to_owned())].into());
-        zones.see(&moved);
-        assert_eq!((zones.state(":\0:"), zones.state(":\0:b"), zones.all_dark()), (State::Full, State::Normal, false));
+        zones.observe(&moved);
+        assert_eq!(
+            (zones.state(":\0:"), zones.state(":\0:b"), zones.is_full_disruption()),
+            (State::Full, State::Normal, false)
+        );
     }
 
     #[test]
-    fn the_first_look_is_no_turn() {
-        assert_eq!((turn(None, true), turn(None, false)), (None, None));
-        assert_eq!((turn(Some(true), true), turn(Some(false), false)), (None, None));
-        assert_eq!((turn(Some(false), true), turn(Some(true), false)), (Some(Turn::Dark), Some(Turn::Light)));
+    fn the_first_check_is_no_transition() {
+        assert_eq!((transition(None, true), transition(None, false)), (None, None));
+        assert_eq!((transition(Some(true), true), transition(Some(false), false)), (None, None));
+        assert_eq!(
+            (transition(Some(false), true), transition(Some(true), false)),
+            (Some(Transition::FullDisruption), Some(Transition::Recovered))
+        );
     }
 
     #[test]
     fn nodes_are_tainted_one_after_another() {
         let zones = Zones::new(&nodes(5, 2), RATES);
         let (mut limits, now) = (Limits::default(), Instant::now());
-        assert_eq!(limits.ask(&zones, ":\0:", now), (Eviction::Allowed, None));
-        assert_eq!(limits.ask(&zones, ":\0:", now), (Eviction::Held, Some(Duration::from_secs(10))));
-        assert_eq!(limits.ask(&zones, ":\0:", now + Duration::from_secs(10)).0, Eviction::Allowed);
+        assert_eq!(limits.try_acquire(&zones, ":\0:", now), (Eviction::Allowed, None));
+        assert_eq!(limits.try_acquire(&zones, ":\0:", now), (Eviction::Held, Some(Duration::from_secs(10))));
+        assert_eq!(limits.try_acquire(&zones, ":\0:", now + Duration::from_secs(10)).0, Eviction::Allowed);
         let small = Zones::new(&nodes(2, 3), RATES);
-        assert_eq!(limits.ask(&small, ":\0:", now), (Eviction::Held, None));
-        assert_eq!(limits.ask(&Zones::new(&nodes(0, 3), RATES), ":\0:", now).0, Eviction::Suspended);
+        assert_eq!(limits.try_acquire(&small, ":\0:", now), (Eviction::Held, None));
+        assert_eq!(limits.try_acquire(&Zones::new(&nodes(0, 3), RATES), ":\0:", now).0, Eviction::Suspended);
     }
 }

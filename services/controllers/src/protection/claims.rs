@@ -132,18 +132,18 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_made_for_a_pod_is_kept_by_that_pod_until_it_is_shut_down() {
+    fn an_ephemeral_claim_is_protected_until_its_pod_is_shut_down() {
         let ephemeral = json!({"ephemeral": {"volumeClaimTemplate": {"spec": {}}}});
         let running = pod("u", "n1", "Running", &ephemeral);
         assert!(uses(&running, &claim("web-data", Some("u"))));
         assert!(!uses(&running, &claim("web-data", Some("v"))), "another pod's");
-        assert!(!uses(&running, &claim("web-data", None)), "somebody else's of the same name");
+        assert!(!uses(&running, &claim("web-data", None)), "owned by another Pod of the same name");
         assert!(uses(&shut_down(running.clone(), 30), &claim("web-data", Some("u"))));
         assert!(!uses(&shut_down(running, 0), &claim("web-data", Some("u"))));
     }
 
     #[test]
-    fn the_end_of_a_pod_wakes_its_claims() {
+    fn pod_termination_enqueues_its_claims() {
         let names = json!({"persistentVolumeClaim": {"claimName": "db"}});
         let of = |uid: &str| Arc::new(pod(uid, "n1", "Running", &names));
         let db = [ObjectKey::new("ns", "db")];

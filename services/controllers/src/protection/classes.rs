@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_names_what_it_wants_has_and_gets() {
+    fn a_claim_uses_its_desired_current_and_target_classes() {
         let all = claim(
             &json!({"volumeAttributesClassName": "gold"}),
             &json!({"currentVolumeAttributesClassName": "silver",
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_wake_when_they_are_named_no_more() {
+    fn a_class_is_enqueued_when_it_is_no_longer_referenced() {
         let of = |name: &str| Arc::new(claim(&json!({"volumeAttributesClassName": name}), &json!({})));
         let released = |change: &Change<PersistentVolumeClaim>| released(change, of_claim);
         assert_eq!(released(&Change::Updated { old: of("gold"), new: of("tin") }), [ObjectKey::cluster("gold")]);

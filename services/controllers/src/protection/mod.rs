@@ -72,11 +72,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_deleted_loses_it_when_it_is_not_used_and_what_lives_has_it() {
+    fn the_finalizer_is_added_to_live_and_removed_from_unused_deleted_objects() {
         let step = |deleted, finalizers: &[&str], used| plan(&volume(deleted, finalizers), FINALIZER, || used);
         assert_eq!(step(true, &[FINALIZER], false), Some(Step::Remove));
         assert_eq!(step(true, &[FINALIZER], true), None);
-        assert_eq!(step(true, &["example.com/mine"], false), None, "it waits for somebody else");
+        assert_eq!(step(true, &["example.com/mine"], false), None, "only another finalizer remains");
         assert_eq!(step(false, &[FINALIZER], false), None);
         assert_eq!(step(false, &[], true), Some(Step::Add));
     }

@@ -5,7 +5,7 @@
 //!
 //! The controller watches the resources that quotas name ([`sources`]), and restarts when they name a new one.
 
-mod kept;
+mod cached;
 mod plan;
 mod sources;
 
@@ -26,20 +26,20 @@ use trireme_kinds::quota::{Evaluator, Surroundings};
 use trireme_machinery::resources::{self, Resources};
 
 use crate::cluster::Cluster;
-use kept::Noted;
+use cached::CachedQuota;
 use sources::Sources;
 
 const NAME: &str = "resourcequota";
 /// How long a write may be in flight after it was charged.
-const UNDER_WAY: Duration = Duration::from_millis(500);
+const IN_FLIGHT_WINDOW: Duration = Duration::from_millis(500);
 /// Under continuous writes, usage is lowered after this time anyway.
-const LONGEST: Duration = Duration::from_secs(5);
+const MAX_DELAY: Duration = Duration::from_secs(5);
 /// How long to wait for a resource that cannot be listed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
-    let quotas = cluster.in_shards::<Noted>(&ApiResource::of::<ResourceQuota>(), |all| all);
+    let quotas = cluster.in_shards::<CachedQuota>(&ApiResource::of::<ResourceQuota>(), |all| all);
     let mut sources = Sources::default();
     loop {
         sources = sources.renewed(&cluster, &quotas).await;
@@ -51,7 +51,11 @@ pub(crate) async fn run(cluster: Cluster, workers: usize) {
     }
 }
 
-fn controller(cluster: &Cluster, quotas: &Informer<Noted>, sources: &Sources) -> (Controller, Arc<dyn Reconciler>) {
+fn controller(
+    cluster: &Cluster,
+    quotas: &Informer<CachedQuota>,
+    sources: &Sources,
+) -> (Controller, Arc<dyn Reconciler>) {
     let mut controller = cluster.controller(NAME).patience(TIMEOUT).watch(quotas, |quota| vec![quota.key()]);
     let period = cluster.config.resource_quota_sync_period;
     if !period.is_zero() {
@@ -75,7 +79,7 @@ fn controller(cluster: &Cluster, quotas: &Informer<Noted>, sources: &Sources) ->
 
 struct Quotas {
     client: Client,
-    quotas: Store<Noted>,
+    quotas: Store<CachedQuota>,
     sources: Sources,
     clock: Clock,
     /// Since when each quota has been waiting for a pause in writes.
@@ -101,23 +105,23 @@ impl Surroundings for Quotas {
 #[async_trait::async_trait]
 impl Reconciler for Quotas {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let Some(noted) = self.quotas.get(key) else {
+        let Some(cached) = self.quotas.get(key) else {
             self.waiting.lock().remove(key);
             return Ok(Action::Done);
         };
-        if !self.sources.know(&noted) {
+        if !self.sources.know(&cached) {
             // The controller is about to restart.
             return Ok(Action::Done);
         }
-        let pause = self.pause(key, &noted);
+        let pause = self.pause(key, &cached);
         let later = pause.map_or(Action::Done, Action::RequeueAfter);
-        if pause.is_some() && plan::is_complete(&noted.quota) {
+        if pause.is_some() && plan::is_complete(&cached.quota) {
             return Ok(later);
         }
-        let counted = self.count(&noted).map_err(ReconcileError::other)?;
-        if let Some(status) = plan::status(&noted.quota, &counted, pause.is_some()) {
+        let counted = self.count(&cached).map_err(ReconcileError::other)?;
+        if let Some(status) = plan::status(&cached.quota, &counted, pause.is_some()) {
             // The update is conditional on the cached version.
-            let updated = ResourceQuota { status: Some(status), ..noted.quota.clone() };
+            let updated = ResourceQuota { status: Some(status), ..cached.quota.clone() };
             let api = self.client.namespaced::<ResourceQuota>(&key.namespace);
             api.update_status(&PostParams::default(), &updated).await?;
         }
@@ -127,10 +131,10 @@ impl Reconciler for Quotas {
 
 impl Quotas {
     /// How long until the last charged write has either appeared or failed.
-    fn pause(&self, key: &ObjectKey, noted: &Noted) -> Option<Duration> {
-        let left = UNDER_WAY.checked_sub(noted.at.elapsed()).filter(|left| !left.is_zero());
+    fn pause(&self, key: &ObjectKey, cached: &CachedQuota) -> Option<Duration> {
+        let left = IN_FLIGHT_WINDOW.checked_sub(cached.at.elapsed()).filter(|left| !left.is_zero());
         let mut waiting = self.waiting.lock();
-        let waits = left.filter(|_| waiting.entry(key.clone()).or_insert_with(Instant::now).elapsed() < LONGEST);
+        let waits = left.filter(|_| waiting.entry(key.clone()).or_insert_with(Instant::now).elapsed() < MAX_DELAY);
         if waits.is_none() {
             waiting.remove(key);
         }
@@ -138,13 +142,13 @@ impl Quotas {
     }
 
     /// The current usage of each limit that can be counted.
-    fn count(&self, noted: &Noted) -> Result<Resources, serde_json::Error> {
-        let quota = serde_json::to_value(&noted.quota)?;
+    fn count(&self, cached: &CachedQuota) -> Result<Resources, serde_json::Error> {
+        let quota = serde_json::to_value(&cached.quota)?;
         let (mut used, mut unknown) = (Resources::new(), Vec::new());
         // Other quotas may have added sources that this one does not name.
-        let is_named = |evaluator: &Evaluator| noted.limits().any(|limit| evaluator.looks_at(limit));
+        let is_named = |evaluator: &Evaluator| cached.limits().any(|limit| evaluator.looks_at(limit));
         for source in self.sources.iter().filter(|source| is_named(source.evaluator())) {
-            match source.used(&quota, noted.identity().namespace, self) {
+            match source.used(&quota, cached.identity().namespace, self) {
                 Some(more) => resources::add(&mut used, &more),
                 None => unknown.push(source.evaluator()),
             }

@@ -27,11 +27,11 @@ pub(super) fn is_complete(quota: &ResourceQuota) -> bool {
 
 /// The quota's new status, or `None` if it is unchanged. Limits that could not be counted keep their usage. While
 /// charged writes may be in flight, usage is not lowered.
-pub(super) fn status(quota: &ResourceQuota, counted: &Resources, under_way: bool) -> Option<ResourceQuotaStatus> {
+pub(super) fn status(quota: &ResourceQuota, counted: &Resources, in_flight: bool) -> Option<ResourceQuotaStatus> {
     let (hard, old) = (hard(quota), quota.status.clone().unwrap_or_default());
     let known = read(old.used.as_ref());
     let used = |limit: &String| match (known.get(limit), counted.get(limit)) {
-        (Some(before), Some(now)) if under_way && before > now => Some(before),
+        (Some(before), Some(now)) if in_flight && before > now => Some(before),
         (before, now) => now.or(before),
     };
     let limits = hard.into_iter().flatten().map(|(limit, _)| limit);
@@ -53,50 +53,53 @@ mod tests {
         serde_json::from_value(json!({"metadata": {"name": "q"}, "spec": {"hard": hard}, "status": status})).unwrap()
     }
 
-    fn told(quota: &ResourceQuota, counted: Value, under_way: bool) -> Value {
-        serde_json::to_value(status(quota, &resources::read(&counted), under_way)).unwrap()
+    fn reported(quota: &ResourceQuota, counted: Value, in_flight: bool) -> Value {
+        serde_json::to_value(status(quota, &resources::read(&counted), in_flight)).unwrap()
     }
 
     #[test]
     fn the_status_follows_the_limits() {
-        // As the situation `quota-hard-changed` was recorded.
+        // Matches the recorded scenario `quota-hard-changed`.
         let first = quota(json!({"configmaps": "5"}), json!({}));
         assert!(!is_complete(&first));
-        let told_first = told(&first, json!({"configmaps": "1"}), true);
-        assert_eq!(told_first, json!({"hard": {"configmaps": "5"}, "used": {"configmaps": "1"}}));
-        let changed = quota(json!({"configmaps": "7", "secrets": "2"}), told_first);
+        let reported_first = reported(&first, json!({"configmaps": "1"}), true);
+        assert_eq!(reported_first, json!({"hard": {"configmaps": "5"}, "used": {"configmaps": "1"}}));
+        let changed = quota(json!({"configmaps": "7", "secrets": "2"}), reported_first);
         assert!(!is_complete(&changed));
-        let told_then = told(&changed, json!({"configmaps": "1", "secrets": "0"}), true);
+        let reported_then = reported(&changed, json!({"configmaps": "1", "secrets": "0"}), true);
         let expected =
             json!({"hard": {"configmaps": "7", "secrets": "2"}, "used": {"configmaps": "1", "secrets": "0"}});
-        assert_eq!(told_then, expected);
-        let same = quota(json!({"configmaps": "7", "secrets": "2"}), told_then);
+        assert_eq!(reported_then, expected);
+        let same = quota(json!({"configmaps": "7", "secrets": "2"}), reported_then);
         assert!(is_complete(&same));
-        assert_eq!(told(&same, json!({"configmaps": "1", "secrets": "0"}), false), Value::Null);
+        assert_eq!(reported(&same, json!({"configmaps": "1", "secrets": "0"}), false), Value::Null);
         let fewer = quota(json!({"secrets": "2"}), expected);
-        assert_eq!(told(&fewer, json!({"secrets": "0"}), false)["used"], json!({"secrets": "0"}));
+        assert_eq!(reported(&fewer, json!({"secrets": "0"}), false)["used"], json!({"secrets": "0"}));
     }
 
     #[test]
-    fn usage_is_given_back_when_nothing_is_under_way() {
+    fn usage_is_lowered_only_without_writes_in_flight() {
         let quota = quota(
             json!({"pods": "5", "cpu": "2"}),
             json!({"hard": {"pods": "5", "cpu": "2000m"}, "used": {"pods": "2", "cpu": "1"}}),
         );
-        assert_eq!(told(&quota, json!({"pods": "1", "cpu": "500m"}), true), Value::Null);
+        assert_eq!(reported(&quota, json!({"pods": "1", "cpu": "500m"}), true), Value::Null);
         assert_eq!(
-            told(&quota, json!({"pods": "1", "cpu": "500m"}), false)["used"],
+            reported(&quota, json!({"pods": "1", "cpu": "500m"}), false)["used"],
             json!({"cpu": "500m", "pods": "1"})
         );
-        assert_eq!(told(&quota, json!({"pods": "3", "cpu": "500m"}), true)["used"], json!({"cpu": "1", "pods": "3"}));
+        assert_eq!(
+            reported(&quota, json!({"pods": "3", "cpu": "500m"}), true)["used"],
+            json!({"cpu": "1", "pods": "3"})
+        );
     }
 
     #[test]
-    fn what_cannot_be_counted_stays_or_is_not_told() {
+    fn uncountable_usage_is_preserved_or_omitted() {
         let hard = json!({"count/widgets.example.com": "1", "pods": "5"});
         let unknown = quota(hard.clone(), json!({}));
-        assert_eq!(told(&unknown, json!({"pods": "0"}), false)["used"], json!({"pods": "0"}));
+        assert_eq!(reported(&unknown, json!({"pods": "0"}), false)["used"], json!({"pods": "0"}));
         let known = quota(hard.clone(), json!({"hard": hard, "used": {"count/widgets.example.com": "1", "pods": "0"}}));
-        assert_eq!(told(&known, json!({"pods": "0"}), false), Value::Null);
+        assert_eq!(reported(&known, json!({"pods": "0"}), false), Value::Null);
     }
 }

@@ -16,7 +16,7 @@ use trireme_kinds::quota::{self, Evaluator, Surroundings};
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::resources::Resources;
 
-use super::kept::{Bare, Noted};
+use super::cached::{Bare, CachedQuota};
 use crate::cluster::Cluster;
 use crate::common::{pods, served};
 use crate::slim::Pod;
@@ -29,9 +29,9 @@ pub(super) trait Source: Send + Sync {
     fn resource(&self) -> &ApiResource;
     fn evaluator(&self) -> &Evaluator;
     /// Makes the controller queue the quotas that count an object when that is added or deleted, or its usage changes.
-    fn wake(&self, controller: Controller, quotas: &Store<Noted>) -> Controller;
+    fn wake(&self, controller: Controller, quotas: &Store<CachedQuota>) -> Controller;
     /// The usage of a namespace's objects, or `None` until they have synced.
-    fn used(&self, quota: &Value, namespace: &str, around: &dyn Surroundings) -> Option<Resources>;
+    fn used(&self, quota: &Value, namespace: &str, environment: &dyn Surroundings) -> Option<Resources>;
 }
 
 struct Followed<K> {
@@ -52,7 +52,7 @@ impl<K: Kept> Source for Followed<K> {
         &self.evaluator
     }
 
-    fn wake(&self, controller: Controller, quotas: &Store<Noted>) -> Controller {
+    fn wake(&self, controller: Controller, quotas: &Store<CachedQuota>) -> Controller {
         let (evaluator, matters, quotas) = (self.evaluator.clone(), self.matters, quotas.clone());
         controller.depends_on(&self.informer, move |change| {
             if let Change::Updated { old, new } = change
@@ -61,14 +61,14 @@ impl<K: Kept> Source for Followed<K> {
                 return Vec::new();
             }
             let quotas = quotas.in_namespace(change.object().identity().namespace);
-            let counts = |quota: &&Arc<Noted>| quota.limits().any(|limit| evaluator.looks_at(limit));
+            let counts = |quota: &&Arc<CachedQuota>| quota.limits().any(|limit| evaluator.looks_at(limit));
             quotas.iter().filter(counts).map(|quota| quota.key()).collect()
         })
     }
 
-    fn used(&self, quota: &Value, namespace: &str, around: &dyn Surroundings) -> Option<Resources> {
+    fn used(&self, quota: &Value, namespace: &str, environment: &dyn Surroundings) -> Option<Resources> {
         let objects = self.informer.looks_at(namespace).then(|| self.informer.store().in_namespace(namespace))?;
-        Some(self.evaluator.used(quota, objects.iter().map(|object| (self.show)(object)), around))
+        Some(self.evaluator.used(quota, objects.iter().map(|object| (self.show)(object)), environment))
     }
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Devices {
 
 impl Sources {
     /// The sources for the resources that quotas name now.
-    pub(super) async fn renewed(&self, cluster: &Cluster, quotas: &Informer<Noted>) -> Self {
+    pub(super) async fn renewed(&self, cluster: &Cluster, quotas: &Informer<CachedQuota>) -> Self {
         let mut wanted = self.wanted.clone();
         wanted.extend(quotas.store().list().iter().flat_map(|quota| named(quota)));
         let found = if wanted.iter().all(|resource| built_in(resource).is_some()) {
@@ -122,12 +122,12 @@ impl Sources {
     }
 
     /// Whether every resource that the quota names has been looked up.
-    pub(super) fn know(&self, quota: &Noted) -> bool {
+    pub(super) fn know(&self, quota: &CachedQuota) -> bool {
         named(quota).all(|resource| self.wanted.contains(&resource))
     }
 
     /// Waits until a quota names a new resource, or discovery changes for a named one.
-    pub(super) async fn outgrown(&self, client: &Client, quotas: &Informer<Noted>) {
+    pub(super) async fn outgrown(&self, client: &Client, quotas: &Informer<CachedQuota>) {
         let named = async {
             let mut changes = quotas.subscribe();
             while let Some(event) = changes.recv().await {
@@ -158,7 +158,7 @@ impl Sources {
 }
 
 /// The resources that a quota counts.
-fn named(quota: &Noted) -> impl Iterator<Item = GroupResource> + '_ {
+fn named(quota: &CachedQuota) -> impl Iterator<Item = GroupResource> + '_ {
     quota.limits().flat_map(|limit| quota::counted(limit))
 }
 
@@ -182,19 +182,19 @@ fn built_in(name: &GroupResource) -> Option<ApiResource> {
 
 /// The resource of this name, if it is namespaced and can be watched.
 fn find(name: &GroupResource, served: &[Served]) -> Option<ApiResource> {
-    let is_meant = |served: &&Served| {
+    let is_match = |served: &&Served| {
         let resource = &served.resource;
         resource.group == name.group
             && resource.plural == name.resource
             && resource.namespaced
             && served.takes(&["create", "list", "watch", "delete"])
     };
-    built_in(name).or_else(|| Some(served.iter().find(is_meant)?.resource.clone()))
+    built_in(name).or_else(|| Some(served.iter().find(is_match)?.resource.clone()))
 }
 
 fn follow(
     cluster: &Cluster,
-    quotas: &Informer<Noted>,
+    quotas: &Informer<CachedQuota>,
     name: &GroupResource,
     resource: &ApiResource,
 ) -> Option<Arc<dyn Source>> {
@@ -234,18 +234,18 @@ fn show<K: Serialize>(object: &K) -> Value {
 
 /// Whether a Pod has terminated, got a deadline, or was resized.
 fn pod_matters(old: &Pod, new: &Pod) -> bool {
-    let ends = |pod: &Pod| {
+    let lifetime = |pod: &Pod| {
         (pods::is_finished(pod), pod.spec.as_ref().is_some_and(|spec| spec.active_deadline_seconds.is_some()))
     };
-    ends(old) != ends(new) || amounts(old) != amounts(new)
+    lifetime(old) != lifetime(new) || amounts(old) != amounts(new)
 }
 
 /// The Pod's own resources, and its containers' requested and allocated ones.
 fn amounts(pod: &Pod) -> Vec<Option<&k8s_openapi::api::core::v1::ResourceRequirements>> {
     let (spec, status) = (pod.spec.iter(), pod.status.iter());
     let whole = pod.spec.iter().map(|s| s.resources.as_ref());
-    let asked =
+    let requests =
         spec.flat_map(|s| s.init_containers.iter().flatten().chain(&s.containers)).map(|c| c.resources.as_ref());
     let running = status.flat_map(|s| s.init_container_statuses.iter().chain(&s.container_statuses).flatten());
-    whole.chain(asked).chain(running.map(|container| container.resources.as_ref())).collect()
+    whole.chain(requests).chain(running.map(|container| container.resources.as_ref())).collect()
 }

@@ -44,11 +44,11 @@ impl<K: Replicated> Reconciler for Replicas<K> {
         let (set, wanted) = (object.as_set(), object.selector());
         let known = candidate_pods(&self.pods, &*object);
         let first = known.is_empty() && set.status.as_ref().is_none_or(|status| status.replicas == 0);
-        let (active, leaving): (Vec<_>, Vec<_>) = known.into_iter().partition(|p| pods::is_active(p));
+        let (active, inactive): (Vec<_>, Vec<_>) = known.into_iter().partition(|p| pods::is_active(p));
         let sorted = owner::sort(&*object, &wanted, active);
         let active = adopt::settle(&self.maker.client, &*object, sorted).await?;
         let terminating = K::COUNTS_TERMINATING
-            .then(|| owner::sort(&*object, &wanted, leaving).mine.iter().filter(|p| pods::is_terminating(p)).count());
+            .then(|| owner::sort(&*object, &wanted, inactive).mine.iter().filter(|p| pods::is_terminating(p)).count());
 
         let now = self.clock.now();
         let plan = plan::plan(&set, &active, &self.related(&*object), now);
@@ -73,7 +73,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
             api.update_status(&PostParams::default(), &object.with_status(status)).await?;
         }
         managed?;
-        Ok(plan::next_look(&set, &active, now).map_or(Action::Done, Action::RequeueAfter))
+        Ok(plan::requeue_after(&set, &active, now).map_or(Action::Done, Action::RequeueAfter))
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     pub(crate) delete: Vec<Arc<Pod>>,
 }
 
-/// Decides how many pods to make or which to delete. `active` are the set's own; `related` those of every set with the
+/// Decides how many Pods to create or which to delete. `active` are the set's own; `related` those of every set with the
 /// same owner.
 pub(crate) fn plan(set: &ReplicaSet, active: &[Arc<Pod>], related: &[Arc<Pod>], now: Timestamp) -> Plan {
     if set.is_deleting() {
@@ -65,8 +65,9 @@ pub(crate) fn status(
     let old = set.status.clone().unwrap_or_default();
     let template = set.spec.template.as_ref().and_then(|t| t.metadata.as_ref()?.labels.as_ref());
     let labels = Selector::from_map(template.into_iter().flatten());
-    let many =
-        |what: &dyn Fn(&Pod) -> bool| i32::try_from(active.iter().filter(|p| what(p)).count()).unwrap_or(i32::MAX);
+    let many = |predicate: &dyn Fn(&Pod) -> bool| {
+        i32::try_from(active.iter().filter(|p| predicate(p)).count()).unwrap_or(i32::MAX)
+    };
     let min_ready = min_ready_seconds(set);
     let status = ReplicaSetStatus {
         replicas: many(&|_| true),
@@ -106,8 +107,8 @@ fn conditions(
     Some(conditions).filter(|c| !c.is_empty())
 }
 
-/// When a pod that is ready but not yet available will be.
-pub(crate) fn next_look(set: &ReplicaSet, active: &[Arc<Pod>], now: Timestamp) -> Option<Duration> {
+/// The time until the next ready Pod becomes available.
+pub(crate) fn requeue_after(set: &ReplicaSet, active: &[Arc<Pod>], now: Timestamp) -> Option<Duration> {
     pods::next_available(active.iter().map(Arc::as_ref), min_ready_seconds(set), now)
 }
 
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_pods_are_made_and_surplus_ones_deleted() {
+    fn missing_pods_are_created_and_surplus_ones_deleted() {
         assert_eq!(plan(&set(3, 0), &[], &[], now()).create, 3);
         assert_eq!(plan(&set(2000, 0), &[], &[], now()).create, BURST);
         let pods = [pod("ready", Some("2026-01-01T11:00:00Z")), pod("unready", None)];
@@ -163,7 +164,7 @@ mod tests {
         assert_eq!(status.available_replicas, Some(1));
         assert_eq!(status.terminating_replicas, Some(1));
         assert_eq!(status.observed_generation, Some(2));
-        assert_eq!(next_look(&set, &pods, now()), Some(Duration::from_secs(5)));
+        assert_eq!(requeue_after(&set, &pods, now()), Some(Duration::from_secs(5)));
         set.status = Some(status);
         assert_eq!(super::status(&set, &pods, Some(1), None, now()), None);
     }

@@ -17,8 +17,9 @@ pub(super) fn owners(
     claim: &PersistentVolumeClaim,
 ) -> Option<Vec<OwnerReference>> {
     let before = claim.metadata.owner_references.as_deref().unwrap_or_default();
-    let is_ours = |owner: &OwnerReference| owner.uid == set.uid() || pod.is_some_and(|pod| owner.uid == pod.uid());
-    let mut after: Vec<_> = before.iter().filter(|owner| !is_ours(owner)).cloned().collect();
+    let is_set_or_pod =
+        |owner: &OwnerReference| owner.uid == set.uid() || pod.is_some_and(|pod| owner.uid == pod.uid());
+    let mut after: Vec<_> = before.iter().filter(|owner| !is_set_or_pod(owner)).cloned().collect();
     // A claim with another controller, such as an earlier Pod of the same name, is not taken over.
     if after.iter().all(|owner| owner.controller != Some(true)) {
         let policy = set.spec.persistent_volume_claim_retention_policy.clone().unwrap_or_default();

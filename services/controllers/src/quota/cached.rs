@@ -9,26 +9,26 @@ use trireme_machinery::shard::Identity;
 /// A quota, and when this version was received.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(from = "ResourceQuota")]
-pub(super) struct Noted {
+pub(super) struct CachedQuota {
     pub(super) quota: ResourceQuota,
     pub(super) at: Instant,
 }
 
-impl Noted {
+impl CachedQuota {
     /// The names of its limits.
     pub(super) fn limits(&self) -> impl Iterator<Item = &String> {
         self.quota.spec.iter().flat_map(|spec| spec.hard.iter().flatten()).map(|(limit, _)| limit)
     }
 }
 
-impl From<ResourceQuota> for Noted {
+impl From<ResourceQuota> for CachedQuota {
     fn from(mut quota: ResourceQuota) -> Self {
         quota.trim();
         Self { quota, at: Instant::now() }
     }
 }
 
-impl Kept for Noted {
+impl Kept for CachedQuota {
     fn identity(&self) -> Identity<'_> {
         self.quota.identity()
     }

@@ -13,60 +13,60 @@ use trireme_client::Object;
 
 use super::health::{Health, Heartbeats};
 use super::taints::{self, Eviction};
-use super::zones::{self, Limits, Rates, Turn, Zones};
+use super::zones::{self, Limits, Rates, Transition, Zones};
 
 /// The observed heartbeats and zone states.
-pub(super) struct Seen {
+pub(super) struct Monitor {
     /// How often each node is checked.
     period: Duration,
     rates: Rates,
     health: HashMap<String, (Health, Arc<Node>)>,
     /// When any node was last checked.
-    looked: Option<Instant>,
+    last_check: Option<Instant>,
     /// The last request to the API server failed.
-    cut_off: bool,
+    read_failed: bool,
     /// The zones, and when they were counted.
     zones: Option<(Zones, Instant)>,
     limits: Limits,
     /// Whether no node is ready; `None` before the first check.
-    dark: Option<bool>,
+    disrupted: Option<bool>,
 }
 
-impl Seen {
+impl Monitor {
     pub(super) fn new(period: Duration, rates: Rates) -> Self {
         let (health, limits) = (HashMap::new(), Limits::default());
-        Self { period, rates, health, looked: None, cut_off: false, zones: None, limits, dark: None }
+        Self { period, rates, health, last_check: None, read_failed: false, zones: None, limits, disrupted: None }
     }
 
     /// Returns the time since the node's last heartbeat, or `None` for a new node.
-    pub(super) fn look(&mut self, node: &Arc<Node>, signs: Heartbeats, now: Instant) -> Option<Duration> {
-        let before = self.looked.replace(now);
+    pub(super) fn observe(&mut self, node: &Arc<Node>, heartbeats: Heartbeats, now: Instant) -> Option<Duration> {
+        let before = self.last_check.replace(now);
         if before.is_some_and(|before| now.saturating_duration_since(before) > self.period * 2) {
-            self.excuse(now);
+            self.restart_grace_period(now);
         }
         match self.health.get_mut(&node.key().name).filter(|(health, _)| health.is_of(node.uid())) {
             Some((health, last)) => {
                 *last = node.clone();
-                Some(health.see(signs, now))
+                Some(health.observe(heartbeats, now))
             }
             None => {
-                self.health.insert(node.key().name, (Health::new(node.uid(), signs, now), node.clone()));
+                self.health.insert(node.key().name, (Health::new(node.uid(), heartbeats, now), node.clone()));
                 None
             }
         }
     }
 
     /// Records that reading an unresponsive node's Lease failed.
-    pub(super) fn unanswered(&mut self) {
-        self.cut_off = true;
+    pub(super) fn record_read_failure(&mut self) {
+        self.read_failed = true;
     }
 
     /// Records the heartbeats read from the API server. Returns whether the node is unresponsive.
-    pub(super) fn answered(&mut self, node: &Node, signs: Heartbeats, now: Instant) -> bool {
-        if std::mem::take(&mut self.cut_off) {
-            self.excuse(now);
+    pub(super) fn record_read(&mut self, node: &Node, heartbeats: Heartbeats, now: Instant) -> bool {
+        if std::mem::take(&mut self.read_failed) {
+            self.restart_grace_period(now);
         }
-        self.health.get_mut(&node.key().name).is_some_and(|(health, _)| !health.see(signs, now).is_zero())
+        self.health.get_mut(&node.key().name).is_some_and(|(health, _)| !health.observe(heartbeats, now).is_zero())
     }
 
     /// Removes a deleted node, and returns its last known state.
@@ -75,8 +75,8 @@ impl Seen {
     }
 
     /// Restarts every node's grace period.
-    fn excuse(&mut self, now: Instant) {
-        self.health.values_mut().for_each(|(health, _)| health.excuse(now));
+    fn restart_grace_period(&mut self, now: Instant) {
+        self.health.values_mut().for_each(|(health, _)| health.restart_grace_period(now));
     }
 
     /// Whether a node's Pods may be evicted, and a retry delay if that is rate-limited. All nodes are counted once per
@@ -89,21 +89,21 @@ impl Seen {
     ) -> (Eviction, Option<Duration>) {
         let counted = self.zones.take().filter(|(_, at)| now.saturating_duration_since(*at) < self.period);
         let (mut zones, at) = counted.unwrap_or_else(|| (Zones::new(&all(), self.rates), now));
-        zones.see(node);
-        let dark = zones.all_dark();
-        match zones::turn(self.dark.replace(dark), dark) {
-            Some(Turn::Dark) => tracing::warn!("all nodes are not ready; suspending evictions"),
-            Some(Turn::Light) => {
+        zones.observe(node);
+        let disrupted = zones.is_full_disruption();
+        match zones::transition(self.disrupted.replace(disrupted), disrupted) {
+            Some(Transition::FullDisruption) => tracing::warn!("all nodes are not ready; suspending evictions"),
+            Some(Transition::Recovered) => {
                 tracing::info!("a node is ready again");
                 // No heartbeat could be observed during the outage.
-                self.excuse(now);
+                self.restart_grace_period(now);
             }
             None => {}
         }
         let allowed = if taints::evicting(node).is_none() || taints::evicts(node) {
-            (if dark { Eviction::Suspended } else { Eviction::Held }, None)
+            (if disrupted { Eviction::Suspended } else { Eviction::Held }, None)
         } else {
-            self.limits.ask(&zones, &zones::of(node), now)
+            self.limits.try_acquire(&zones, &zones::of(node), now)
         };
         self.zones = Some((zones, at));
         allowed
@@ -129,54 +129,67 @@ mod tests {
         Heartbeats { heartbeat: None, renewed: Timestamp::from_second(second).ok() }
     }
 
-    fn seen() -> Seen {
-        Seen::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large: 50, threshold: 0.55 })
+    fn monitor() -> Monitor {
+        Monitor::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large: 50, threshold: 0.55 })
     }
 
     /// Checks once per period over a range of seconds. Returns whether the node exceeded its grace period.
-    fn looks(seen: &mut Seen, start: Instant, seconds: std::ops::Range<u64>, signs: Heartbeats) -> bool {
+    fn exceeds_grace(
+        monitor: &mut Monitor,
+        start: Instant,
+        seconds: std::ops::Range<u64>,
+        heartbeats: Heartbeats,
+    ) -> bool {
         let node = node("n", "True");
-        seconds.step_by(5).any(|at| seen.look(&node, signs, start + Duration::from_secs(at)).is_some_and(|s| s > GRACE))
+        seconds
+            .step_by(5)
+            .any(|at| monitor.observe(&node, heartbeats, start + Duration::from_secs(at)).is_some_and(|s| s > GRACE))
     }
 
     #[test]
-    fn a_node_that_is_silent_while_it_is_looked_at_is_dead() {
-        let (mut seen, start) = (seen(), Instant::now());
-        assert!(!looks(&mut seen, start, 0..41, renewed(1)));
-        assert!(looks(&mut seen, start, 45..46, renewed(1)));
-        assert!(seen.answered(&node("n", "True"), renewed(1), start + Duration::from_secs(45)));
-        assert!(!seen.answered(&node("n", "True"), renewed(2), start + Duration::from_secs(46)), "it lives after all");
+    fn a_node_without_heartbeats_exceeds_its_grace_period() {
+        let (mut monitor, start) = (monitor(), Instant::now());
+        assert!(!exceeds_grace(&mut monitor, start, 0..41, renewed(1)));
+        assert!(exceeds_grace(&mut monitor, start, 45..46, renewed(1)));
+        assert!(monitor.record_read(&node("n", "True"), renewed(1), start + Duration::from_secs(45)));
+        assert!(
+            !monitor.record_read(&node("n", "True"), renewed(2), start + Duration::from_secs(46)),
+            "the Lease was renewed"
+        );
     }
 
     #[test]
-    fn after_a_time_without_looks_everyone_has_their_grace_anew() {
-        let (mut seen, start) = (seen(), Instant::now());
-        assert!(!looks(&mut seen, start, 0..31, renewed(1)));
+    fn a_gap_in_monitoring_restarts_the_grace_period() {
+        let (mut monitor, start) = (monitor(), Instant::now());
+        assert!(!exceeds_grace(&mut monitor, start, 0..31, renewed(1)));
         // The lease was lost or the API server was unavailable, and the node has not renewed yet.
-        assert!(!looks(&mut seen, start, 100..141, renewed(1)));
-        assert!(looks(&mut seen, start, 145..146, renewed(1)));
+        assert!(!exceeds_grace(&mut monitor, start, 100..141, renewed(1)));
+        assert!(exceeds_grace(&mut monitor, start, 145..146, renewed(1)));
     }
 
     #[test]
-    fn who_could_not_ask_does_not_judge() {
-        let (mut seen, start) = (seen(), Instant::now());
-        assert!(looks(&mut seen, start, 0..46, renewed(1)));
-        seen.unanswered();
+    fn a_failed_lease_read_restarts_the_grace_period() {
+        let (mut monitor, start) = (monitor(), Instant::now());
+        assert!(exceeds_grace(&mut monitor, start, 0..46, renewed(1)));
+        monitor.record_read_failure();
         let at = |seconds| start + Duration::from_secs(seconds);
-        assert!(!seen.answered(&node("n", "True"), renewed(1), at(50)));
-        assert!(!looks(&mut seen, start, 50..91, renewed(1)));
-        assert!(looks(&mut seen, start, 95..96, renewed(1)) && seen.answered(&node("n", "True"), renewed(1), at(95)));
+        assert!(!monitor.record_read(&node("n", "True"), renewed(1), at(50)));
+        assert!(!exceeds_grace(&mut monitor, start, 50..91, renewed(1)));
+        assert!(
+            exceeds_grace(&mut monitor, start, 95..96, renewed(1))
+                && monitor.record_read(&node("n", "True"), renewed(1), at(95))
+        );
     }
 
     #[test]
     fn all_nodes_are_counted_once_a_period() {
-        let (mut seen, start) = (seen(), Instant::now());
+        let (mut monitor, start) = (monitor(), Instant::now());
         let all = || vec![node("a", "True"), node("b", "True")];
         let none = || -> Vec<Arc<Node>> { panic!("they are counted again") };
-        assert_eq!(seen.eviction(&node("a", "True"), all, start), (Eviction::Held, None));
-        assert_eq!(seen.eviction(&node("a", "Unknown"), none, start), (Eviction::Allowed, None));
+        assert_eq!(monitor.eviction(&node("a", "True"), all, start), (Eviction::Held, None));
+        assert_eq!(monitor.eviction(&node("a", "Unknown"), none, start), (Eviction::Allowed, None));
         // This node's new state counts immediately.
-        assert_eq!(seen.eviction(&node("b", "Unknown"), none, start), (Eviction::Suspended, None));
-        assert_eq!(seen.eviction(&node("b", "True"), all, start + PERIOD), (Eviction::Held, None));
+        assert_eq!(monitor.eviction(&node("b", "Unknown"), none, start), (Eviction::Suspended, None));
+        assert_eq!(monitor.eviction(&node("b", "True"), all, start + PERIOD), (Eviction::Held, None));
     }
 }
