@@ -12,7 +12,7 @@ use url::Url;
 use crate::error::{Error, Result};
 use crate::raft::Member;
 
-/// The store: keeps the cluster's data, speaks etcd's v3 API.
+/// The cluster's key-value store, compatible with etcd's v3 API.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "trireme-store", version)]
 pub struct Config {
@@ -93,10 +93,10 @@ pub struct Config {
     /// Interval between progress notifications on idle watches that requested them.
     #[arg(long, default_value = "10m", value_parser = args::parse_duration)]
     pub watch_progress_notify_interval: Duration,
-    /// How the bus is reached
+    /// Bus connection flags
     #[command(flatten)]
     pub bus: BusArgs,
-    /// Flags of every service
+    /// Common flags
     #[command(flatten)]
     pub common: CommonArgs,
 }
@@ -120,7 +120,7 @@ const SNAPSHOT_COUNT: usize = 50_000;
 fn parse_gate(text: &str) -> std::result::Result<String, String> {
     match text.split_once('=') {
         Some(("InitialCorruptCheck", "true" | "false")) => Ok(text.to_owned()),
-        Some((name, _)) => Err(format!("there is no feature gate {name:?} here")),
+        Some((name, _)) => Err(format!("unsupported feature gate {name:?}")),
         None => Err("missing bool value: Name=true or Name=false".to_owned()),
     }
 }
@@ -244,7 +244,7 @@ mod tests {
     ];
 
     #[test]
-    fn kubeadms_flags_are_taken() {
+    fn kubeadm_flags_are_accepted() {
         let config = Config::parse_from(["etcd"].iter().chain(&KUBEADM));
         assert_eq!((config.snapshot_count, config.listen_client_urls.len()), (10_000, 2));
         assert_eq!(Config { snapshot_count: 0, ..config.clone() }.snapshot_entries(), 50_000);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gate_that_would_change_nothing_is_refused() {
+    fn an_unimplemented_feature_gate_is_rejected() {
         for gates in ["CompactHashCheck=true", "InitialCorruptCheck", "InitialCorruptCheck=maybe"] {
             assert!(Config::try_parse_from(["etcd", &format!("--feature-gates={gates}")]).is_err(), "{gates}");
         }

@@ -80,7 +80,7 @@ impl DataDir {
             Err(_) => return Ok(None),
         };
         if file.format != FORMAT {
-            return Err(Error::data(&path, format!("format {} is not known here", file.format)));
+            return Err(Error::data(&path, format!("unsupported format {}", file.format)));
         }
         Ok(Some((Identity { cluster_id: file.cluster_id, member_id: file.member_id }, file.name)))
     }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_else_may_read_it() {
+    fn the_directory_is_private() {
         let above = tempfile::tempdir().unwrap();
         let dir = above.path().join("data");
         std::fs::create_dir(&dir).unwrap();

@@ -100,7 +100,7 @@ pub enum Error {
         reason: String,
     },
     /// A file was written by a later version of the store.
-    #[error("format {0} is not known here: it is of a later version")]
+    #[error("unsupported format {0}: written by a later version")]
     UnknownFormat(u32),
     /// Inconsistent flags.
     #[error("{0}")]
@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failing_disk_is_not_damaged_data_and_says_what_it_was() {
+    fn io_errors_are_distinguished_from_corruption() {
         let path = Path::new("/data/snap/1.snap");
         let failing = Error::from(io::Error::from_raw_os_error(5)).of(path);
         assert!(matches!(&failing, Error::File { source, .. } if source.raw_os_error() == Some(5)), "{failing:?}");
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_come_back_as_they_went() {
+    fn error_numbers_round_trip() {
         for error in NUMBERED {
             assert_eq!(Error::from_number(error.number()), error);
         }

@@ -80,7 +80,7 @@ impl Lessor {
 
     /// Catches up with changes of the state and of leadership.
     fn sync(&mut self) {
-        let status = self.node.standing();
+        let status = self.node.cluster_status();
         let term = status.leads.then_some(status.term);
         if term != self.term {
             self.term = term;

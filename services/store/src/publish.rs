@@ -29,7 +29,7 @@ impl Publisher {
 
     /// Publishes the latest revision, if this member leads and a quorum confirmed that recently.
     fn publish_head(&mut self, context: &mut Context<Self>) {
-        let status = self.node.standing();
+        let status = self.node.cluster_status();
         if !status.leads || status.since_quorum.is_none_or(|since| since > self.election) {
             return;
         }
@@ -45,7 +45,7 @@ impl Publisher {
     }
 
     fn publish_revision(&mut self, applied: &Applied, context: &mut Context<Self>) {
-        let status = self.node.standing();
+        let status = self.node.cluster_status();
         if !status.leads {
             return;
         }

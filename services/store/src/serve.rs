@@ -91,7 +91,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
     let outcome = tokio::select! {
         () = context.shutdown.cancelled() => Ok(()),
         // The process is useless without the log. After a restart the disk may work again.
-        reason = node.ended() => Err(Error::Ended(format!("raft has ended: {reason}"))),
+        reason = node.wait_stopped() => Err(Error::Ended(format!("raft has stopped: {reason}"))),
         () = node.removed() => Err(Error::Removed),
     };
     drop(publisher);
@@ -104,7 +104,7 @@ fn add_health(context: &Context, node: &Node) {
     let live = node.clone();
     context.health.add("raft", Scope::Live, move || {
         let running = live.is_running();
-        async move { if running { Ok(()) } else { Err("raft has ended".to_owned()) } }
+        async move { if running { Ok(()) } else { Err("raft has stopped".to_owned()) } }
     });
     let ready = node.clone();
     context.health.add("linearizable-read", Scope::Ready, move || {
@@ -158,10 +158,10 @@ async fn listen(urls: &[Url], tls: bool) -> Result<Vec<TcpListener>> {
         match url.scheme() {
             "https" if !tls => return Err(Error::Config(format!("{url}: there is no certificate for https"))),
             "http" if tls => {
-                return Err(Error::Config(format!("{url}: a certificate is given, so it has to be https")));
+                return Err(Error::Config(format!("{url}: the scheme must be https when a certificate is configured")));
             }
             "http" | "https" => {}
-            other => return Err(Error::Config(format!("{url}: {other} is not served"))),
+            other => return Err(Error::Config(format!("{url}: unsupported scheme {other}"))),
         }
         let address = address(url)?;
         let listener = TcpListener::bind(&address).await;
@@ -180,7 +180,7 @@ fn server_tls(cert: &File, key: &File, ca: &File, required: bool) -> Result<Opti
     let (cert, key) = match (cert, key) {
         (Some(cert), Some(key)) => (cert, key),
         (None, None) if !required => return Ok(None),
-        _ => return Err(Error::Config("certificate and key belong together".into())),
+        _ => return Err(Error::Config("certificate and key must be specified together".into())),
     };
     let identity = Identity::from_files(cert, key).map_err(bad)?;
     let clients = match ca {

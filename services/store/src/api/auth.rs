@@ -18,7 +18,7 @@ fn no_role() -> Status {
 }
 
 fn fixed() -> Status {
-    Status::unimplemented("etcdserver: this store has no users: certificates decide who may call")
+    Status::unimplemented("etcdserver: users are not supported; clients authenticate with certificates")
 }
 
 #[tonic::async_trait]

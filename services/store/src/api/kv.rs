@@ -60,7 +60,7 @@ impl Api {
 }
 
 fn unexpected(_: Option<Answer>) -> Error {
-    Error::Protocol("the command's reply is another command's".into())
+    Error::Protocol("unexpected reply type for the command".into())
 }
 
 /// A read-only transaction is serializable if all of its reads are.

@@ -51,14 +51,14 @@ impl Lease for Api {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let (api, mut requests) = (self.clone(), request.into_inner());
-        let answers = async_stream::try_stream! {
+        let responses = async_stream::try_stream! {
             while let Some(request) = requests.message().await? {
                 let time = api.node.lease_time(request.id, true).await?;
                 let ttl = time.map_or(0, |t| t.remaining);
                 yield LeaseKeepAliveResponse { header: api.header_now(), id: request.id, ttl };
             }
         };
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn lease_time_to_live(
@@ -75,9 +75,9 @@ impl Lease for Api {
             return Ok(Response::new(gone));
         };
         let keys = if request.keys { lease.keys.iter().cloned().collect() } else { Vec::new() };
-        let answer =
+        let response =
             LeaseTimeToLiveResponse { header, id: request.id, ttl: time.remaining, granted_ttl: time.granted, keys };
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn lease_leases(

@@ -37,7 +37,7 @@ impl Maintenance for Api {
     }
 
     async fn status(&self, _request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        let (view, standing) = (self.node.view(), self.node.standing());
+        let (view, cluster_status) = (self.node.view(), self.node.cluster_status());
         let mut errors: Vec<String> = view
             .state
             .alarms
@@ -48,7 +48,7 @@ impl Maintenance for Api {
                 format!("memberID:{member}  alarm:{kind}")
             })
             .collect();
-        if standing.leader.is_none() {
+        if cluster_status.leader.is_none() {
             errors.push(Error::NoLeader.to_string());
         }
         let size = (view.state.size() + self.node.log_bytes()) as i64;
@@ -56,13 +56,13 @@ impl Maintenance for Api {
             header: self.header(view.state.revision),
             version: VERSION.into(),
             db_size: size.max(1),
-            leader: standing.leader.unwrap_or_default(),
-            raft_index: standing.last_index,
-            raft_term: standing.term,
+            leader: cluster_status.leader.unwrap_or_default(),
+            raft_index: cluster_status.last_index,
+            raft_term: cluster_status.term,
             raft_applied_index: view.applied,
             errors,
             db_size_in_use: (view.state.size() as i64).max(1),
-            is_learner: standing.learner,
+            is_learner: cluster_status.learner,
             storage_version: STORAGE_VERSION.into(),
             db_size_quota: self.settings.quota as i64,
             downgrade_info: Some(pb::DowngradeInfo::default()),
@@ -119,8 +119,8 @@ impl Maintenance for Api {
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         let target = request.into_inner().target_id;
-        let standing = self.node.standing();
-        if !standing.leads {
+        let cluster_status = self.node.cluster_status();
+        if !cluster_status.leads {
             return Err(Error::NotLeader.into());
         }
         if !self.node.roster().voters.contains(&target) {

@@ -45,7 +45,7 @@ impl Api {
             cluster_id: self.node.cluster_id(),
             member_id: self.node.id(),
             revision,
-            raft_term: self.node.standing().term,
+            raft_term: self.node.cluster_status().term,
         })
     }
 

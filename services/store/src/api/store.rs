@@ -13,7 +13,7 @@ impl Store for Api {
         Ok(Response::new(ReadIndexResponse {
             revision: view.state.revision,
             raft_index,
-            term: self.node.standing().term,
+            term: self.node.cluster_status().term,
             cluster_id: self.node.cluster_id(),
             incarnation: view.state.incarnation.to_string(),
         }))

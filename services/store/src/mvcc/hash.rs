@@ -17,7 +17,7 @@ impl State {
         }
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.compacted.to_be_bytes());
-        for version in self.kept_versions().filter(|v| v.main <= at) {
+        for version in self.retained_versions().filter(|v| v.main <= at) {
             hasher.update(&version.key);
             for number in [version.main, version.sub, version.create_revision, version.version, version.lease] {
                 hasher.update(&number.to_be_bytes());
@@ -28,7 +28,7 @@ impl State {
     }
 
     /// All versions in key order, except compacted ones that [`State::trim`] has not dropped yet.
-    pub(super) fn kept_versions(&self) -> impl Iterator<Item = &Arc<Version>> {
+    pub(super) fn retained_versions(&self) -> impl Iterator<Item = &Arc<Version>> {
         let mut versions = self.versions.values().peekable();
         std::iter::from_fn(move || {
             loop {

@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 const MAGIC: &[u8; 12] = b"trireme-snap";
 const FORMAT: u32 = 1;
 /// The maximum frame length in a valid file.
-const LONGEST: u32 = 64 << 20;
+const MAX_FRAME_BYTES: u32 = 64 << 20;
 
 /// Writes a state, and returns the number of bytes written.
 pub(crate) fn write_snapshot(
@@ -33,7 +33,7 @@ pub(crate) fn write_snapshot(
         incarnation: state.incarnation.to_string(),
         revision: state.revision,
         compacted: state.compacted,
-        versions: state.kept_versions().count() as u64,
+        versions: state.retained_versions().count() as u64,
         leases: state
             .leases
             .iter()
@@ -42,7 +42,7 @@ pub(crate) fn write_snapshot(
         alarms: state.alarms.iter().map(|(member, kind)| SnapshotAlarm { member: *member, kind: *kind }).collect(),
     };
     write_frame(&mut out, &head)?;
-    for version in state.kept_versions() {
+    for version in state.retained_versions() {
         let frame = SnapshotVersion {
             key: version.key.clone(),
             main: version.main,
@@ -152,14 +152,14 @@ impl<R: Read> SnapshotReader<R> {
         let mut stored = [0; 32];
         self.fill(&mut stored)?;
         if stored != digest[..] {
-            return Err(Error::Corrupt("snapshot is damaged: its digest differs".into()));
+            return Err(Error::Corrupt("snapshot is damaged: digest mismatch".into()));
         }
         Ok(())
     }
 
     fn fill(&mut self, buf: &mut [u8]) -> Result<()> {
         self.input.read_exact(buf).map_err(|e| match e.kind() {
-            std::io::ErrorKind::UnexpectedEof => Error::Corrupt("snapshot is damaged: it is cut off".into()),
+            std::io::ErrorKind::UnexpectedEof => Error::Corrupt("snapshot is damaged: truncated".into()),
             _ => e.into(),
         })?;
         self.hash.update(&*buf);
@@ -174,13 +174,13 @@ impl<R: Read> SnapshotReader<R> {
 
     fn frame<M: Message + Default>(&mut self) -> Result<M> {
         let (length, crc) = (self.number()?, self.number()?);
-        if length > LONGEST {
+        if length > MAX_FRAME_BYTES {
             return Err(Error::Corrupt("snapshot is damaged: a frame is too long".into()));
         }
         let mut bytes = vec![0; length as usize];
         self.fill(&mut bytes)?;
         if crc32fast::hash(&bytes) != crc {
-            return Err(Error::Corrupt("snapshot is damaged: a checksum differs".into()));
+            return Err(Error::Corrupt("snapshot is damaged: checksum mismatch".into()));
         }
         M::decode(bytes.as_slice()).map_err(Error::decode("a frame of the snapshot"))
     }

@@ -44,7 +44,7 @@ fn a_version_keeps_its_cause_through_snapshots() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused() {
+fn a_damaged_snapshot_is_rejected() {
     let mut state = State::default();
     state.put(&put("a", "1")).unwrap();
     let mut file = Vec::new();
@@ -59,13 +59,13 @@ fn a_damaged_snapshot_is_refused() {
 }
 
 #[test]
-fn a_refused_transaction_changes_nothing() {
+fn a_rejected_transaction_changes_nothing() {
     let mut state = State::default();
     let future = RangeRequest { revision: 3, ..all() };
     let ops = [Request::RequestPut(put("a", "1")), Request::RequestRange(future)];
     let success = ops.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
-    let refused = state.txn(&TxnRequest { success, ..Default::default() });
-    assert_eq!(refused.err(), Some(crate::Error::FutureRevision));
+    let rejected = state.txn(&TxnRequest { success, ..Default::default() });
+    assert_eq!(rejected.err(), Some(crate::Error::FutureRevision));
     assert_eq!((state.revision, state.keys(), state.versions()), (1, 0, 0));
 }
 
@@ -129,7 +129,7 @@ fn whole(state: &State, revision: i64) -> Whole {
 
 proptest! {
     #[test]
-    fn every_readable_revision_is_what_it_was(steps in steps()) {
+    fn every_readable_revision_matches_the_model(steps in steps()) {
         let mut state = State::default();
         // The full contents at each revision.
         let mut model: BTreeMap<i64, Whole> = BTreeMap::from([(1, Whole::new())]);

@@ -16,7 +16,7 @@ use trireme_proto::raft::v1 as pb;
 
 use super::discovery::{PROBE_TIMEOUT, Report};
 use super::types::{Member, Vote};
-use super::{Node, REQUEST_TIME, seed};
+use super::{Node, REQUEST_TIMEOUT, seed};
 use crate::data_dir::{self, JOINING};
 use crate::error::Result;
 
@@ -105,7 +105,7 @@ impl Node {
         *self.0.admission.lock() = Admission::CatchingUp(leader);
         // The first condition shows that a leader sends entries, so it relies on no acknowledgement from before the loss.
         // The second fetches whatever was committed with such acknowledgements.
-        while self.applied(index, Instant::now() + REQUEST_TIME).await.is_err() || self.read_index().await.is_err() {
+        while self.applied(index, Instant::now() + REQUEST_TIMEOUT).await.is_err() || self.read_index().await.is_err() {
             tokio::time::sleep(RETRY).await;
         }
         tracing::info!("this member has caught up");

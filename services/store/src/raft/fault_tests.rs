@@ -143,7 +143,7 @@ async fn a_member_does_not_campaign_during_a_transfer() {
     assert_eq!(term().await, before);
     drop(finish);
     transfer.await.unwrap().unwrap();
-    poll::holds("elections resume", || node.standing().term > SNAPSHOT_TERM).await.unwrap();
+    poll::holds("elections resume", || node.cluster_status().term > SNAPSHOT_TERM).await.unwrap();
 }
 
 #[tokio::test]
@@ -160,7 +160,7 @@ async fn a_restarted_leader_reads_its_last_acknowledged_write() {
 
     stalled.store(true, Ordering::Relaxed);
     let node = start(dir.path(), Some(&peer)).await;
-    let (index, _) = node.read_index_here().await.unwrap();
+    let (index, _) = node.read_index_local().await.unwrap();
     assert!(index >= written, "read index {index} misses the acknowledged entry {written}");
     let resume = async {
         tokio::time::sleep(ELECTION).await;

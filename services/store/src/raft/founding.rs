@@ -14,19 +14,19 @@ impl Node {
             return Ok(());
         }
         let raft = self.raft();
-        if raft.is_initialized().await.map_err(Error::raft("whether there is a cluster"))? {
+        if raft.is_initialized().await.map_err(Error::raft("failed to check whether the cluster is initialized"))? {
             return Ok(());
         }
         match raft.initialize(self.0.settings.members.clone()).await {
             Ok(()) => Ok(()),
             // The leader initialized this member first.
             Err(_) if raft.is_initialized().await.unwrap_or_default() => Ok(()),
-            Err(error) => Err(Error::raft("the cluster cannot begin")(error)),
+            Err(error) => Err(Error::raft("failed to initialize the cluster")(error)),
         }
     }
 
     /// Logs leader changes.
-    pub(super) async fn tell_leaders(self) {
+    pub(super) async fn log_leader_changes(self) {
         let mut metrics = self.raft().metrics();
         let mut known = (None, 0);
         loop {
@@ -53,7 +53,7 @@ impl Node {
             if !views.borrow_and_update().state.incarnation.is_empty() {
                 return;
             }
-            if self.standing().leads {
+            if self.cluster_status().leads {
                 let incarnation = uuid::Uuid::new_v4().to_string();
                 let _ = self.propose(Op::Founding(pb::Founding { incarnation })).await;
             }

@@ -14,14 +14,14 @@ use super::Node;
 use crate::error::{Error, Result};
 
 /// The interval between checks of whether the successor leads.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// While this guard exists, the leader accepts no requests and sends no heartbeats. Only one transfer runs at a time.
 struct HandoverGuard<'a>(&'a Node);
 
 impl<'a> HandoverGuard<'a> {
     fn begin(node: &'a Node) -> Option<Self> {
-        let before = node.0.leaving.swap(true, Ordering::SeqCst);
+        let before = node.0.transferring_leadership.swap(true, Ordering::SeqCst);
         (!before).then_some(Self(node))
     }
 }
@@ -29,7 +29,7 @@ impl<'a> HandoverGuard<'a> {
 impl Drop for HandoverGuard<'_> {
     fn drop(&mut self) {
         self.0.raft().runtime_config().heartbeat(true);
-        self.0.0.leaving.store(false, Ordering::SeqCst);
+        self.0.0.transferring_leadership.store(false, Ordering::SeqCst);
     }
 }
 
@@ -46,25 +46,25 @@ impl Node {
         let newest = self.raft().metrics().borrow().last_log_index;
         self.has_matched(id, newest, Instant::now() + election).await?;
 
-        let Some(_leaving) = HandoverGuard::begin(self) else { return Err(Error::TransferTimedOut) };
+        let Some(_guard) = HandoverGuard::begin(self) else { return Err(Error::TransferTimedOut) };
         let deadline = Instant::now() + election * 4;
         let too_long = |_| Error::TransferTimedOut;
         self.has_matched(id, None, deadline).await?;
         self.raft().runtime_config().heartbeat(false);
         // The members' leader lease, plus the transit time of the last message.
-        let silence = election / 2 + self.0.settings.heartbeat / 2;
+        let heartbeat_pause = election / 2 + self.0.settings.heartbeat / 2;
         loop {
-            tokio::time::sleep_until(deadline.min(Instant::now() + silence)).await;
-            let asked = successor.campaign(pb::CampaignRequest { cluster_id: self.cluster_id() });
-            let asked = tokio::time::timeout_at(deadline, asked).await.map_err(too_long)?;
-            asked?;
+            tokio::time::sleep_until(deadline.min(Instant::now() + heartbeat_pause)).await;
+            let response = successor.campaign(pb::CampaignRequest { cluster_id: self.cluster_id() });
+            let response = tokio::time::timeout_at(deadline, response).await.map_err(too_long)?;
+            response?;
             let decided = Instant::now() + election;
             while Instant::now() < decided.min(deadline) {
-                match self.standing().leader {
+                match self.cluster_status().leader {
                     Some(leader) if leader == id => return Ok(()),
                     // Another member won the election, so only it can transfer leadership.
                     Some(leader) if leader != self.id() => return Err(Error::LeaderChanged),
-                    _ => tokio::time::sleep(LOOK).await,
+                    _ => tokio::time::sleep(POLL_INTERVAL).await,
                 }
             }
             if Instant::now() >= deadline {
@@ -85,7 +85,7 @@ impl Node {
     }
 
     /// Whether this member is transferring leadership and accepts no requests.
-    pub(super) fn is_leaving(&self) -> bool {
-        self.0.leaving.load(Ordering::SeqCst)
+    pub(super) fn is_transferring_leadership(&self) -> bool {
+        self.0.transferring_leadership.load(Ordering::SeqCst)
     }
 }

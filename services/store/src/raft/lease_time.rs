@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use trireme_proto::raft::v1 as pb;
 use trireme_service::actor::Address;
 
-use super::{Node, REQUEST_TIME};
+use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 use crate::lease::{self, Lessor, ListLeases, TimeToLive};
 
@@ -13,11 +13,11 @@ impl Node {
     /// Returns a lease's remaining TTL by the leader's clock, optionally renewing it first. Returns `None` for an
     /// unknown lease.
     pub(crate) async fn lease_time(&self, lease: i64, renew: bool) -> Result<Option<lease::Time>> {
-        let deadline = Instant::now() + REQUEST_TIME;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
             let leader = self.leader(deadline).await?;
             let time = if leader == self.id() {
-                self.lease_time_here(lease, renew).await
+                self.lease_time_local(lease, renew).await
             } else {
                 self.lease_time_at(leader, lease, renew, deadline).await
             };
@@ -30,10 +30,10 @@ impl Node {
         }
     }
 
-    pub(super) async fn lease_time_here(&self, lease: i64, renew: bool) -> Result<Option<lease::Time>> {
+    pub(super) async fn lease_time_local(&self, lease: i64, renew: bool) -> Result<Option<lease::Time>> {
         // A leader that was deposed without noticing must not extend leases.
-        let (index, _) = self.read_index_here().await?;
-        self.applied(index, Instant::now() + REQUEST_TIME).await?;
+        let (index, _) = self.read_index_local().await?;
+        self.applied(index, Instant::now() + REQUEST_TIMEOUT).await?;
         self.lessor()?.send(TimeToLive { lease, renew }).await?
     }
 
@@ -45,11 +45,11 @@ impl Node {
         deadline: Instant,
     ) -> Result<Option<lease::Time>> {
         let mut client = self.client(leader).ok_or(Error::NoLeader)?;
-        let ask = client.renew(pb::RenewRequest { cluster_id: self.cluster_id(), lease, look: !renew });
-        let answer = self.answered(leader, deadline.min(Instant::now() + Duration::from_secs(2)), ask).await?;
-        let answer = answer.map_err(|_| Error::NotLeader)?.into_inner();
-        let time = lease::Time { granted: answer.granted_ttl, remaining: answer.remaining_ttl };
-        Ok(answer.found.then_some(time))
+        let call = client.renew(pb::RenewRequest { cluster_id: self.cluster_id(), lease, look: !renew });
+        let response = self.await_response(leader, deadline.min(Instant::now() + Duration::from_secs(2)), call).await?;
+        let response = response.map_err(|_| Error::NotLeader)?.into_inner();
+        let time = lease::Time { granted: response.granted_ttl, remaining: response.remaining_ttl };
+        Ok(response.found.then_some(time))
     }
 
     /// Returns all leases, in order of expiry if this member tracks the deadlines.

@@ -88,11 +88,11 @@ impl Log {
     /// The last index that can be purged while retaining the latest entries, up to `bytes` and `count`.
     pub(crate) fn purgeable(&self, bytes: usize, count: usize) -> Option<u64> {
         let contents = self.contents.lock();
-        let (mut kept_bytes, mut kept) = (0, 0);
+        let (mut retained_bytes, mut retained) = (0, 0);
         let mut older = contents.entries.iter().rev().skip_while(|entry| {
-            kept_bytes += entry_size(entry);
-            kept += 1;
-            kept_bytes <= bytes && kept <= count
+            retained_bytes += entry_size(entry);
+            retained += 1;
+            retained_bytes <= bytes && retained <= count
         });
         older.next().map(|entry| entry.log_id.index)
     }
@@ -149,12 +149,12 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
         }
         // The commit index is only a hint for the next startup, so it is written with the next real write.
         if only_committed {
-            wal.note_committed(frame.committed);
+            wal.record_committed(frame.committed);
             continue;
         }
-        let began = Instant::now();
+        let started = Instant::now();
         result = result.and_then(|()| wal.write(&mut frame));
-        metrics::histogram!("etcd_disk_wal_fsync_duration_seconds").record(began.elapsed().as_secs_f64());
+        metrics::histogram!("etcd_disk_wal_fsync_duration_seconds").record(started.elapsed().as_secs_f64());
         for callback in flushed {
             callback.log_io_completed(result.clone().map_err(std::io::Error::other));
         }

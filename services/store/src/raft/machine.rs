@@ -65,7 +65,7 @@ pub(crate) struct Machine {
     store: SnapshotStore,
     damaged: Vec<Damaged>,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
-    told: u64,
+    traced_until: u64,
 }
 
 impl Machine {
@@ -79,7 +79,7 @@ impl Machine {
         let recent = broadcast::Sender::new(RECENT_REVISIONS);
         let outlet = Outlet { views: seen, recent: recent.clone() };
         let membership = meta.last_membership;
-        Ok((Self { state, applied, membership, views, recent, store, damaged, told: 0 }, outlet))
+        Ok((Self { state, applied, membership, views, recent, store, damaged, traced_until: 0 }, outlet))
     }
 
     /// The last applied entry.
@@ -98,8 +98,8 @@ impl Machine {
     }
 
     /// Sets the last index in the log at startup. Spans up to it have already been emitted.
-    pub(crate) fn told(self, told: u64) -> Self {
-        Self { told, ..self }
+    pub(crate) fn traced_until(self, traced_until: u64) -> Self {
+        Self { traced_until, ..self }
     }
 
     fn apply_batch(&mut self, index: u64, batch: &Batch) -> Outcomes {
@@ -109,7 +109,8 @@ impl Machine {
     fn apply_one(&mut self, index: u64, proposal: &Proposal) -> Result<pb::Reply> {
         let command = pb::Command::decode(proposal.command.clone());
         let command = command.map_err(Error::decode(format!("entry {index}")))?;
-        let span = if index > self.told { crate::trace::apply(&proposal.traceparent) } else { tracing::Span::none() };
+        let span =
+            if index > self.traced_until { crate::trace::apply(&proposal.traceparent) } else { tracing::Span::none() };
         let (reply, changes) = span.in_scope(|| execute::execute(&mut self.state, command, index))?;
         if let Some(changes) = changes {
             span.attribute(REVISION, self.state.revision);
@@ -208,7 +209,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
         let store = self.store.clone();
-        let newest = blocking(move || store.newest()?.map(|path| store.open_kept(&path)).transpose()).await;
+        let newest = blocking(move || store.newest()?.map(|path| store.open_stored(&path)).transpose()).await;
         newest.map_err(|e| snapshot_error(&e))
     }
 }
@@ -231,7 +232,7 @@ pub(crate) struct SnapshotBuilder {
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let (state, meta, store) = (self.state.clone(), self.meta.clone(), self.store.clone());
-        let built = blocking(move || store.open_kept(&store.save(&state, &meta)?));
+        let built = blocking(move || store.open_stored(&store.save(&state, &meta)?));
         built.await.map_err(|e| snapshot_error(&e))
     }
 }

@@ -59,11 +59,11 @@ use proposer::Pending;
 use types::Raft;
 
 /// The request timeout (etcd's default).
-const REQUEST_TIME: Duration = Duration::from_secs(7);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// The timeout for a member to describe itself.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for responses from a replaced leader.
-const LAST_WORDS: Duration = Duration::from_millis(100);
+const OLD_LEADER_GRACE: Duration = Duration::from_millis(100);
 
 /// A node's settings.
 #[derive(Debug, Clone)]
@@ -110,9 +110,9 @@ struct Inner {
     /// Held while the membership is changed.
     changing: tokio::sync::Mutex<()>,
     /// Set by every message from a leader, and cleared by [`Node::removed`].
-    heard_from_leader: AtomicBool,
+    leader_contacted: AtomicBool,
     /// Set during a leadership transfer.
-    leaving: AtomicBool,
+    transferring_leadership: AtomicBool,
 }
 
 /// The cluster's status as seen by this member.
@@ -147,7 +147,7 @@ impl Node {
                     let (file, error) = (damaged.path.display(), &damaged.error);
                     tracing::warn!(%file, %error, "snapshot is corrupt; rebuilding it from the log");
                 }
-                let machine = machine.told(log.last_index());
+                let machine = machine.traced_until(log.last_index());
                 Ok::<_, Error>((log, (machine, outlet)))
             };
             tokio::task::spawn_blocking(open).await??
@@ -159,7 +159,7 @@ impl Node {
         let raft = Raft::new(settings.id, config(&settings, admission)?, peers.clone(), log.clone(), machine).await;
         let raft = raft.map_err(Error::raft("raft cannot start"))?;
         if damaged {
-            raft.trigger().snapshot().await.map_err(Error::raft("no snapshot in place of the damaged one"))?;
+            raft.trigger().snapshot().await.map_err(Error::raft("failed to replace the damaged snapshot"))?;
         }
         let (proposals, proposed) = mpsc::channel(proposer::QUEUE);
         let (reads, read) = mpsc::channel(reads::QUEUE);
@@ -175,8 +175,8 @@ impl Node {
             admission: admission.into(),
             receiving: tokio::sync::Mutex::default(),
             changing: tokio::sync::Mutex::default(),
-            heard_from_leader: AtomicBool::new(false),
-            leaving: AtomicBool::new(false),
+            leader_contacted: AtomicBool::new(false),
+            transferring_leadership: AtomicBool::new(false),
         }));
         node.0.lessor.get_or_init(|| Lessor::start(node.clone()));
         tasks.spawn_until_shutdown("proposer", OnPanic::Shutdown, proposer::run(node.raft().clone(), proposed));
@@ -188,7 +188,7 @@ impl Node {
         tasks.spawn_until_shutdown("admission", OnPanic::Shutdown, node.clone().admit());
         tasks.spawn_until_shutdown("membership", OnPanic::Shutdown, node.clone().maintain_membership());
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().keep_log_short());
-        tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().tell_leaders());
+        tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().log_leader_changes());
         tasks.spawn_until_shutdown("founder", OnPanic::Shutdown, node.clone().found());
         Ok(node)
     }
@@ -239,7 +239,7 @@ impl Node {
     }
 
     /// The cluster's status.
-    pub(crate) fn standing(&self) -> ClusterStatus {
+    pub(crate) fn cluster_status(&self) -> ClusterStatus {
         let metrics = self.raft().metrics();
         let m = metrics.borrow();
         let leads = m.state == ServerState::Leader && m.current_leader == Some(self.id());
@@ -296,21 +296,21 @@ impl Node {
 
     /// Waits for the leader's response until the deadline. A hung leader keeps its connections open, so only the next
     /// election reveals that no response will come: [`Error::LeaderChanged`].
-    async fn answered<T>(
+    async fn await_response<T>(
         &self,
         leader: u64,
         deadline: Instant,
-        answer: impl Future<Output = Result<T, Status>>,
+        response: impl Future<Output = Result<T, Status>>,
     ) -> Result<Result<T, Status>> {
         let mut metrics = self.raft().metrics();
         let replaced = async {
             let _ = metrics.wait_for(|m| m.current_leader != Some(leader)).await;
             // A leader that transferred leadership still responds.
-            tokio::time::sleep(LAST_WORDS).await;
+            tokio::time::sleep(OLD_LEADER_GRACE).await;
         };
         tokio::select! {
             biased;
-            answer = answer => Ok(answer),
+            response = response => Ok(response),
             () = replaced => Err(Error::LeaderChanged),
             () = tokio::time::sleep_until(deadline) => Err(Error::TimedOut),
         }
@@ -322,11 +322,11 @@ impl Node {
     }
 
     /// Waits until Raft stops, and returns the reason.
-    pub(crate) async fn ended(&self) -> String {
+    pub(crate) async fn wait_stopped(&self) -> String {
         let mut metrics = self.raft().metrics();
         match metrics.wait_for(|m| m.running_state.is_err()).await {
             Ok(m) => m.running_state.as_ref().err().map(ToString::to_string).unwrap_or_default(),
-            Err(_) => "raft is gone".to_owned(),
+            Err(_) => "raft has stopped".to_owned(),
         }
     }
 }

@@ -33,9 +33,9 @@ use crate::error::{Error, Result};
 pub(super) const MESSAGE_BYTES: usize = 64 << 20;
 const CHUNK: usize = 1 << 20;
 /// The timeout for appending entries on a member.
-const APPEND_TIME: std::time::Duration = std::time::Duration::from_secs(5);
+const APPEND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// The timeout for transferring and installing a snapshot.
-const SNAPSHOT_TIME: std::time::Duration = std::time::Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 
 pub(super) type Client = PeerClient<Channel>;
 
@@ -45,14 +45,14 @@ pub(crate) struct Peers {
     cluster_id: u64,
     tls: Option<Arc<rustls::ClientConfig>>,
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
-    away: Arc<Mutex<HashSet<u64>>>,
+    unreachable_members: Arc<Mutex<HashSet<u64>>>,
     /// Shared, because openraft replaces its clients at every membership change but remembers their progress.
     acknowledged: Arc<Mutex<HashMap<u64, Acknowledged>>>,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
-    told: u64,
+    traced_until: u64,
 }
 
-/// What a member has acknowledged to this leader.
+/// The last entry that a member has acknowledged to this leader.
 #[derive(Default)]
 struct Acknowledged {
     /// The leadership to which the rest applies.
@@ -63,16 +63,25 @@ struct Acknowledged {
 }
 
 impl Peers {
-    pub(crate) fn new(cluster_id: u64, tls: Option<Arc<rustls::ClientConfig>>, told: u64) -> Self {
-        Self { cluster_id, tls, channels: Arc::default(), away: Arc::default(), acknowledged: Arc::default(), told }
+    pub(crate) fn new(cluster_id: u64, tls: Option<Arc<rustls::ClientConfig>>, traced_until: u64) -> Self {
+        Self {
+            cluster_id,
+            tls,
+            channels: Arc::default(),
+            unreachable_members: Arc::default(),
+            acknowledged: Arc::default(),
+            traced_until,
+        }
     }
 
     /// Logs once when a member becomes unreachable, and once when it recovers.
-    fn note(&self, id: u64, member: &Member, reached: Result<(), &Status>) {
-        let mut away = self.away.lock();
+    fn record_reachability(&self, id: u64, member: &Member, reached: Result<(), &Status>) {
+        let mut unreachable_members = self.unreachable_members.lock();
         match reached {
-            Ok(()) if away.remove(&id) => tracing::info!(member = member.name, "a member is reachable again"),
-            Err(status) if away.insert(id) => {
+            Ok(()) if unreachable_members.remove(&id) => {
+                tracing::info!(member = member.name, "a member is reachable again")
+            }
+            Err(status) if unreachable_members.insert(id) => {
                 tracing::warn!(member = member.name, error = status.message(), "a member is unreachable");
             }
             _ => {}
@@ -101,7 +110,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        Peer { target, member: node.clone(), peers: self.clone(), under_way: None }
+        Peer { target, member: node.clone(), peers: self.clone(), in_flight: None }
     }
 }
 
@@ -110,7 +119,7 @@ pub(crate) struct Peer {
     target: u64,
     member: Member,
     peers: Peers,
-    under_way: Option<InFlight>,
+    in_flight: Option<InFlight>,
 }
 
 /// An append in flight. openraft times out after one heartbeat interval and retries. The request continues regardless,
@@ -119,12 +128,12 @@ struct InFlight {
     vote: Vote,
     prev: Option<LogId>,
     last: Option<LogId>,
-    answer: tokio::task::JoinHandle<Result<tonic::Response<pb::AppendEntriesResponse>, Status>>,
+    response: tokio::task::JoinHandle<Result<tonic::Response<pb::AppendEntriesResponse>, Status>>,
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.answer.abort();
+        self.response.abort();
     }
 }
 
@@ -148,7 +157,7 @@ impl Peer {
 
     fn send(&self, rpc: &AppendEntriesRequest<TypeConfig>, last: Option<LogId>) -> Result<InFlight, Unreachable> {
         let mut client = self.client()?;
-        let span = replicated(&self.member.name, &rpc.entries, self.peers.told);
+        let span = replicated(&self.member.name, &rpc.entries, self.peers.traced_until);
         let message = pb::AppendEntriesRequest {
             cluster_id: self.peers.cluster_id,
             vote: Some(vote_to_proto(&rpc.vote)),
@@ -158,9 +167,9 @@ impl Peer {
             target: self.target,
         };
         let mut request = Request::new(message);
-        request.set_timeout(APPEND_TIME);
-        let answer = tokio::spawn(async move { client.append_entries(request).await }.instrument(span));
-        Ok(InFlight { vote: rpc.vote, prev: rpc.prev_log_id, last, answer })
+        request.set_timeout(APPEND_TIMEOUT);
+        let response = tokio::spawn(async move { client.append_entries(request).await }.instrument(span));
+        Ok(InFlight { vote: rpc.vote, prev: rpc.prev_log_id, last, response })
     }
 
     /// Reads or updates what the member has acknowledged to the leadership `vote`.
@@ -195,8 +204,8 @@ impl Peer {
     }
 }
 
-fn replicated(peer: &str, entries: &[Entry], told: u64) -> tracing::Span {
-    let proposals = entries.iter().filter(|e| e.log_id.index > told).filter_map(|e| match &e.payload {
+fn replicated(peer: &str, entries: &[Entry], traced_until: u64) -> tracing::Span {
+    let proposals = entries.iter().filter(|e| e.log_id.index > traced_until).filter_map(|e| match &e.payload {
         EntryPayload::Normal(batch) => Some(batch.0.iter()),
         _ => None,
     });
@@ -213,22 +222,22 @@ impl RaftNetwork<TypeConfig> for Peer {
         // Reuse a request for the same entries or a prefix of them, but never a plain heartbeat in place of entries.
         let begins = |sent: &InFlight| sent.last == last || (sent.last > sent.prev && sent.last < last);
         let continues = |sent: &InFlight| sent.vote == rpc.vote && sent.prev == rpc.prev_log_id && begins(sent);
-        if !self.under_way.as_ref().is_some_and(continues) {
-            self.under_way = Some(self.send(&rpc, last)?);
+        if !self.in_flight.as_ref().is_some_and(continues) {
+            self.in_flight = Some(self.send(&rpc, last)?);
         }
-        let Some(sent) = &mut self.under_way else { return Err(unreachable(&Error::Stopped).into()) };
-        let (sent_prev, sent_last, answer) = (sent.prev, sent.last, (&mut sent.answer).await);
-        self.under_way = None;
-        let answer = answer.unwrap_or_else(|e| Err(Status::unavailable(e.to_string())));
-        self.peers.note(self.target, &self.member, answer.as_ref().map(drop));
-        let answer = answer.map_err(|s| failed(&s))?.into_inner();
-        let outcome = answer.outcome();
+        let Some(sent) = &mut self.in_flight else { return Err(unreachable(&Error::Stopped).into()) };
+        let (sent_prev, sent_last, response) = (sent.prev, sent.last, (&mut sent.response).await);
+        self.in_flight = None;
+        let response = response.unwrap_or_else(|e| Err(Status::unavailable(e.to_string())));
+        self.peers.record_reachability(self.target, &self.member, response.as_ref().map(drop));
+        let response = response.map_err(|s| failed(&s))?.into_inner();
+        let outcome = response.outcome();
         if outcome == Outcome::Conflict && sent_prev <= self.with_acknowledged(rpc.vote, |known| known.last) {
             return Err(self.reverted(rpc.vote, sent_prev).into());
         }
         let has = match outcome {
             Outcome::Success => sent_last,
-            Outcome::Partial => answer.matching.map(log_id_from_proto),
+            Outcome::Partial => response.matching.map(log_id_from_proto),
             _ => None,
         };
         self.with_acknowledged(rpc.vote, |known| known.last = known.last.max(has));
@@ -238,9 +247,11 @@ impl RaftNetwork<TypeConfig> for Peer {
         }
         Ok(match outcome {
             Outcome::Success => AppendEntriesResponse::Success,
-            Outcome::Partial => AppendEntriesResponse::PartialSuccess(answer.matching.map(log_id_from_proto)),
+            Outcome::Partial => AppendEntriesResponse::PartialSuccess(response.matching.map(log_id_from_proto)),
             Outcome::Conflict => AppendEntriesResponse::Conflict,
-            Outcome::HigherVote => AppendEntriesResponse::HigherVote(vote_from_proto(answer.vote.unwrap_or_default())),
+            Outcome::HigherVote => {
+                AppendEntriesResponse::HigherVote(vote_from_proto(response.vote.unwrap_or_default()))
+            }
         })
     }
 
@@ -261,11 +272,11 @@ impl RaftNetwork<TypeConfig> for Peer {
             last_log_id: rpc.last_log_id.as_ref().map(log_id_to_proto),
             target: self.target,
         };
-        let answer = client.vote(Self::request(message, &option)).await.map_err(|s| failed(&s))?.into_inner();
+        let response = client.vote(Self::request(message, &option)).await.map_err(|s| failed(&s))?.into_inner();
         Ok(VoteResponse {
-            vote: vote_from_proto(answer.vote.unwrap_or_default()),
-            vote_granted: answer.vote_granted,
-            last_log_id: answer.last_log_id.map(log_id_from_proto),
+            vote: vote_from_proto(response.vote.unwrap_or_default()),
+            vote_granted: response.vote_granted,
+            last_log_id: response.last_log_id.map(log_id_from_proto),
         })
     }
 
@@ -301,19 +312,19 @@ impl RaftNetwork<TypeConfig> for Peer {
             }
         };
         let sending = async {
-            let (answer, read) = tokio::join!(client.install_snapshot(ReceiverStream::new(stream)), reading);
+            let (response, read) = tokio::join!(client.install_snapshot(ReceiverStream::new(stream)), reading);
             read.map_err(|e: std::io::Error| NetworkError::new(&e))?;
             // openraft backs off only from an unreachable member.
-            let answer = answer.map_err(|s| Unreachable::new(&s))?.into_inner();
+            let response = response.map_err(|s| Unreachable::new(&s))?.into_inner();
             Ok::<_, StreamingError<TypeConfig, Fatal<u64>>>(SnapshotResponse::new(vote_from_proto(
-                answer.vote.unwrap_or_default(),
+                response.vote.unwrap_or_default(),
             )))
         };
         tokio::select! {
-            sent = tokio::time::timeout(SNAPSHOT_TIME, sending) => match sent {
+            sent = tokio::time::timeout(SNAPSHOT_TIMEOUT, sending) => match sent {
                 Ok(sent) => sent,
                 Err(_) => Err(StreamingError::Timeout(Timeout {
-                    action: RPCTypes::InstallSnapshot, id: 0, target: self.target, timeout: SNAPSHOT_TIME,
+                    action: RPCTypes::InstallSnapshot, id: 0, target: self.target, timeout: SNAPSHOT_TIMEOUT,
                 })),
             },
             closed = cancel => Err(StreamingError::Closed(closed)),

@@ -41,7 +41,7 @@ impl PeerService {
     }
 
     fn accept_leader(&self, leader: &Vote) -> Result<(), Status> {
-        self.node.0.heard_from_leader.store(true, Ordering::Relaxed);
+        self.node.0.leader_contacted.store(true, Ordering::Relaxed);
         self.node.check_may_follow(leader)
     }
 
@@ -71,20 +71,20 @@ impl Peer for PeerService {
             leader_commit: message.leader_commit.map(log_id_from_proto),
             entries,
         };
-        let mut answer = pb::AppendEntriesResponse::default();
+        let mut response = pb::AppendEntriesResponse::default();
         match self.node.raft().append_entries(rpc).await.map_err(stopped)? {
-            AppendEntriesResponse::Success => answer.set_outcome(Outcome::Success),
+            AppendEntriesResponse::Success => response.set_outcome(Outcome::Success),
             AppendEntriesResponse::PartialSuccess(matching) => {
-                answer.set_outcome(Outcome::Partial);
-                answer.matching = matching.as_ref().map(log_id_to_proto);
+                response.set_outcome(Outcome::Partial);
+                response.matching = matching.as_ref().map(log_id_to_proto);
             }
-            AppendEntriesResponse::Conflict => answer.set_outcome(Outcome::Conflict),
+            AppendEntriesResponse::Conflict => response.set_outcome(Outcome::Conflict),
             AppendEntriesResponse::HigherVote(vote) => {
-                answer.set_outcome(Outcome::HigherVote);
-                answer.vote = Some(vote_to_proto(&vote));
+                response.set_outcome(Outcome::HigherVote);
+                response.vote = Some(vote_to_proto(&vote));
             }
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
@@ -93,11 +93,11 @@ impl Peer for PeerService {
         self.check_may_vote()?;
         let vote = vote_from_proto(message.vote.unwrap_or_default());
         let rpc = VoteRequest::new(vote, message.last_log_id.map(log_id_from_proto));
-        let answer = self.node.raft().vote(rpc).await.map_err(stopped)?;
+        let response = self.node.raft().vote(rpc).await.map_err(stopped)?;
         Ok(Response::new(pb::VoteResponse {
-            vote: Some(vote_to_proto(&answer.vote)),
-            vote_granted: answer.vote_granted,
-            last_log_id: answer.last_log_id.as_ref().map(log_id_to_proto),
+            vote: Some(vote_to_proto(&response.vote)),
+            vote_granted: response.vote_granted,
+            last_log_id: response.last_log_id.as_ref().map(log_id_to_proto),
         }))
     }
 
@@ -132,14 +132,14 @@ impl Peer for PeerService {
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexResponse>, Status> {
         self.check(request.into_inner().cluster_id)?;
-        let (log_index, term) = self.node.read_index_here().await?;
+        let (log_index, term) = self.node.read_index_local().await?;
         Ok(Response::new(pb::ReadIndexResponse { log_index, term }))
     }
 
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewResponse>, Status> {
         let message = request.into_inner();
         self.check(message.cluster_id)?;
-        let time = self.node.lease_time_here(message.lease, !message.look).await?;
+        let time = self.node.lease_time_local(message.lease, !message.look).await?;
         Ok(Response::new(pb::RenewResponse {
             found: time.is_some(),
             granted_ttl: time.map_or(0, |t| t.granted),

@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 const BATCH_COMMANDS: usize = 512;
 const BATCH_BYTES: usize = 512 << 10;
 /// The number of entries in flight: one is written locally while the previous one is replicated.
-const UNDER_WAY: u32 = 2;
+const MAX_IN_FLIGHT: u32 = 2;
 /// The queue's capacity; further commands are rejected.
 pub(super) const QUEUE: usize = 8192;
 
@@ -37,11 +37,11 @@ pub(super) struct Pending {
 
 /// Runs until the queue is closed.
 pub(super) async fn run(raft: Raft, mut queue: mpsc::Receiver<Pending>) {
-    let slots = Arc::new(Semaphore::new(UNDER_WAY as usize));
+    let slots = Arc::new(Semaphore::new(MAX_IN_FLIGHT as usize));
     let raft_metrics = raft.metrics();
-    let mut kept: Option<Pending> = None;
+    let mut carried_over: Option<Pending> = None;
     loop {
-        let first = match kept.take() {
+        let first = match carried_over.take() {
             Some(pending) => pending,
             None => match queue.recv().await {
                 Some(pending) => pending,
@@ -49,7 +49,7 @@ pub(super) async fn run(raft: Raft, mut queue: mpsc::Receiver<Pending>) {
             },
         };
         // With a single voter, a second entry would only wait for the same disk, and later commands could not join it.
-        let needed = if has_one_voter(&raft_metrics.borrow().membership_config) { UNDER_WAY } else { 1 };
+        let needed = if has_one_voter(&raft_metrics.borrow().membership_config) { MAX_IN_FLIGHT } else { 1 };
         let Ok(slot) = slots.clone().acquire_many_owned(needed).await else { return };
         let mut bytes = first.proposal.command.len();
         let mut batch = vec![first];
@@ -57,7 +57,7 @@ pub(super) async fn run(raft: Raft, mut queue: mpsc::Receiver<Pending>) {
             let Ok(next) = queue.try_recv() else { break };
             bytes += next.proposal.command.len();
             if bytes > BATCH_BYTES {
-                kept = Some(next);
+                carried_over = Some(next);
                 break;
             }
             batch.push(next);

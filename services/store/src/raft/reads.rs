@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use trireme_proto::raft::v1 as pb;
 
 use super::types::{LogId, Raft};
-use super::{Node, REQUEST_TIME};
+use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 
 /// The queue's capacity; further reads are rejected.
@@ -54,11 +54,11 @@ async fn round(raft: &Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
 impl Node {
     /// Waits until this member has applied everything committed before the call. Returns that index and the term.
     pub(crate) async fn read_index(&self) -> Result<(u64, u64)> {
-        let deadline = Instant::now() + REQUEST_TIME;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
             let leader = self.leader(deadline).await?;
             let found = if leader == self.id() {
-                tokio::time::timeout_at(deadline, self.read_index_here()).await.map_err(|_| Error::TimedOut)?
+                tokio::time::timeout_at(deadline, self.read_index_local()).await.map_err(|_| Error::TimedOut)?
             } else {
                 self.read_index_at(leader, deadline).await
             };
@@ -74,9 +74,9 @@ impl Node {
         }
     }
 
-    pub(super) async fn read_index_here(&self) -> Result<(u64, u64)> {
+    pub(super) async fn read_index_local(&self) -> Result<(u64, u64)> {
         // A read round would renew the leader lease on the members.
-        if self.is_leaving() {
+        if self.is_transferring_leadership() {
             return Err(Error::NotLeader);
         }
         let (done, found) = oneshot::channel();
@@ -86,10 +86,10 @@ impl Node {
 
     async fn read_index_at(&self, leader: u64, deadline: Instant) -> Result<(u64, u64)> {
         let mut client = self.client(leader).ok_or(Error::NoLeader)?;
-        let ask = client.read_index(pb::ReadIndexRequest { cluster_id: self.cluster_id() });
-        let answer = self.answered(leader, deadline.min(Instant::now() + Duration::from_secs(2)), ask).await?;
-        let answer = answer.map_err(|_| Error::NotLeader)?.into_inner();
-        Ok((answer.log_index, answer.term))
+        let call = client.read_index(pb::ReadIndexRequest { cluster_id: self.cluster_id() });
+        let response = self.await_response(leader, deadline.min(Instant::now() + Duration::from_secs(2)), call).await?;
+        let response = response.map_err(|_| Error::NotLeader)?.into_inner();
+        Ok((response.log_index, response.term))
     }
 
     /// Waits until this member has applied an entry.

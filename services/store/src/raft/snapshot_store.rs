@@ -31,9 +31,9 @@ pub(crate) struct Damaged {
 
 impl Damaged {
     /// The error for when the log cannot replace this snapshot.
-    pub(super) fn refused(&self, why: impl std::fmt::Display) -> Error {
-        let what = "and cannot be made again from the log";
-        Error::data(&self.path, format!("{}, {what}: {why}; restore the data directory from a copy", self.error))
+    pub(super) fn unrecoverable(&self, reason: impl std::fmt::Display) -> Error {
+        let problem = "and cannot be rebuilt from the log";
+        Error::data(&self.path, format!("{}, {problem}: {reason}; restore the data directory from a copy", self.error))
     }
 }
 
@@ -87,30 +87,30 @@ impl SnapshotStore {
     }
 
     /// Lists the snapshots, newest first.
-    fn kept(&self) -> Result<Vec<PathBuf>> {
-        let mut kept = Vec::new();
+    fn stored(&self) -> Result<Vec<PathBuf>> {
+        let mut stored = Vec::new();
         for entry in std::fs::read_dir(&self.dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|e| e == "snap") {
-                kept.push(path);
+                stored.push(path);
             }
         }
-        kept.sort_unstable_by(|a, b| b.cmp(a));
-        Ok(kept)
+        stored.sort_unstable_by(|a, b| b.cmp(a));
+        Ok(stored)
     }
 
     /// The latest usable snapshot.
     pub(super) fn newest(&self) -> Result<Option<PathBuf>> {
-        let kept = self.kept()?;
+        let stored = self.stored()?;
         let damaged = self.damaged.lock();
-        Ok(kept.into_iter().find(|path| !damaged.contains(path)))
+        Ok(stored.into_iter().find(|path| !damaged.contains(path)))
     }
 
     /// Returns the state of the latest valid snapshot, or an empty state, and any newer damaged snapshots. An I/O
     /// error, or a file from another cluster or a later version, is an error rather than damage.
     pub(super) fn load_newest(&self) -> Result<(State, SnapshotMeta, Vec<Damaged>)> {
         let mut damaged = Vec::new();
-        for path in self.kept()? {
+        for path in self.stored()? {
             match self.load(&path) {
                 Ok((state, head)) => {
                     let meta = head.meta.map(meta_from_proto).unwrap_or_default();
@@ -132,13 +132,13 @@ impl SnapshotStore {
 
     /// Writes a state as the latest snapshot.
     pub(super) fn save(&self, state: &State, meta: &SnapshotMeta) -> Result<PathBuf> {
-        let began = std::time::Instant::now();
+        let started = std::time::Instant::now();
         let scratch = self.scratch();
         let file = create_own(&scratch)?;
         let bytes = write_snapshot(state, meta_to_proto(meta), self.cluster_id, BufWriter::new(&file))?;
         file.sync_all()?;
         let path = self.keep(&scratch, meta.last_log_id)?;
-        metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds").record(began.elapsed().as_secs_f64());
+        metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds").record(started.elapsed().as_secs_f64());
         tracing::info!(bytes, revision = state.revision, "wrote a snapshot");
         Ok(path)
     }
@@ -157,7 +157,7 @@ impl SnapshotStore {
         File::open(&self.dir)?.sync_all()?;
         self.mark_durable(last);
         self.damaged.lock().clear();
-        for old in self.kept()? {
+        for old in self.stored()? {
             if old < path {
                 std::fs::remove_file(old)?;
             }
@@ -174,7 +174,7 @@ impl SnapshotStore {
         reader.read()
     }
 
-    pub(super) fn open_kept(&self, path: &Path) -> Result<Snapshot<TypeConfig>> {
+    pub(super) fn open_stored(&self, path: &Path) -> Result<Snapshot<TypeConfig>> {
         let open = || {
             let head = SnapshotReader::open(BufReader::new(File::open(path)?))?;
             let meta = head.head().meta.clone().map(meta_from_proto).unwrap_or_default();

@@ -6,8 +6,8 @@ use super::{Inner, Node};
 /// The minimum size in bytes of the log entries between snapshots.
 const SNAPSHOT_BYTES: usize = 4 << 20;
 /// The bytes and number of entries retained after a snapshot, for slightly lagging members.
-const KEPT_BYTES: usize = 1 << 20;
-const KEPT_ENTRIES: usize = 1000;
+const RETAINED_BYTES: usize = 1 << 20;
+const RETAINED_ENTRIES: usize = 1000;
 
 impl Node {
     /// Triggers a snapshot when the log since the last one outgrows the state, and purges entries that a snapshot
@@ -27,7 +27,7 @@ impl Node {
                 if let Err(error) = raft.trigger().snapshot().await {
                     tracing::warn!(%error, "failed to create a snapshot");
                 }
-            } else if let Some(upto) = log.purgeable(KEPT_BYTES, KEPT_ENTRIES).map(|upto| upto.min(saved))
+            } else if let Some(upto) = log.purgeable(RETAINED_BYTES, RETAINED_ENTRIES).map(|upto| upto.min(saved))
                 && upto > purged
                 && let Err(error) = raft.trigger().purge_log(upto).await
             {

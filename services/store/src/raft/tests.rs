@@ -62,7 +62,7 @@ fn entry(index: u64, key: &str) -> Entry {
 }
 
 #[tokio::test]
-async fn a_machine_begins_where_its_snapshot_ends() {
+async fn the_state_machine_starts_from_its_snapshot() {
     use openraft::RaftSnapshotBuilder;
     use openraft::storage::RaftStateMachine;
 

@@ -13,7 +13,7 @@ use trireme_telemetry::SpanExt as _;
 
 use super::proposer::{Committed, Pending};
 use super::types::{self, Proposal};
-use super::{Node, REQUEST_TIME};
+use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 
 impl Node {
@@ -21,10 +21,10 @@ impl Node {
     pub(crate) async fn propose(&self, op: Op) -> Result<pb::Reply> {
         let (span, traceparent) = crate::trace::propose();
         let command: Bytes = pb::Command { op: Some(op) }.encode_to_vec().into();
-        let began = Instant::now();
+        let started = Instant::now();
         let result = self.propose_anywhere(Proposal { traceparent, command }).instrument(span.clone()).await;
         match &result {
-            Ok(_) => metrics::histogram!("trireme_store_proposal_seconds").record(began.elapsed().as_secs_f64()),
+            Ok(_) => metrics::histogram!("trireme_store_proposal_seconds").record(started.elapsed().as_secs_f64()),
             Err(error) => {
                 span.fail(error.to_string());
                 metrics::counter!("etcd_server_proposals_failed_total").increment(1);
@@ -34,7 +34,7 @@ impl Node {
     }
 
     async fn propose_anywhere(&self, proposal: Proposal) -> Result<pb::Reply> {
-        let deadline = Instant::now() + REQUEST_TIME;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
             let leader = self.leader(deadline).await?;
             if leader == self.id() {
@@ -57,7 +57,7 @@ impl Node {
 
     /// Proposes as the leader. [`Error::NotLeader`] means that nothing was written.
     pub(super) async fn propose_here(&self, proposal: Proposal) -> Result<Committed> {
-        if !self.standing().leads || self.is_leaving() {
+        if !self.cluster_status().leads || self.is_transferring_leadership() {
             return Err(Error::NotLeader);
         }
         let (done, committed) = oneshot::channel();
@@ -76,7 +76,7 @@ impl Node {
         let Some(mut client) = self.client(leader) else { return Ok(None) };
         let proposal = Some(types::proposal_to_proto(proposal));
         let request = pb::ProposeRequest { cluster_id: self.cluster_id(), proposal };
-        let answer = match self.answered(leader, deadline, client.propose(request)).await {
+        let response = match self.await_response(leader, deadline, client.propose(request)).await {
             // As below: it may have been written.
             Err(error) => return Err(error),
             Ok(Err(status)) if status.code() == Code::FailedPrecondition || was_not_sent(&status) => return Ok(None),
@@ -86,11 +86,11 @@ impl Node {
             }
             // It may have been written, so it must not be retried.
             Ok(Err(_)) => return Err(Error::LeaderFailed),
-            Ok(Ok(answer)) => answer.into_inner(),
+            Ok(Ok(response)) => response.into_inner(),
         };
         // The client's next read from this member must see its write.
-        self.applied(answer.log_index, deadline).await?;
-        let reply = pb::Reply::decode(answer.reply).map_err(Error::decode("the leader's reply"))?;
+        self.applied(response.log_index, deadline).await?;
+        let reply = pb::Reply::decode(response.reply).map_err(Error::decode("the leader's reply"))?;
         Ok(Some(if reply.error == 0 { Ok(reply) } else { Err(Error::from_number(reply.error)) }))
     }
 }

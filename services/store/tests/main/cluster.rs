@@ -27,7 +27,7 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
     for round in 0..2 {
         let clients = (0..6).map(|i| cluster.client(i % 3)).collect();
         let load = Load::start(clients);
-        load.goes_on(100).await;
+        load.wait_for_progress(100).await;
         let leader = cluster.leader().await;
         let survivor = (leader + 1) % 3;
         let mut watch = open(&cluster.client(survivor), "load/", 0).await;
@@ -35,7 +35,7 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
         let from = cluster.client(survivor).put("load/mark", "x").await.unwrap();
         cluster.kill(leader);
         let killed = Instant::now();
-        load.goes_on(100).await;
+        load.wait_for_progress(100).await;
         let record = load.stop().await;
         let pause = record.resumed_after(killed);
         println!(
@@ -44,7 +44,7 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
             record.refused
         );
         assert!(pause < Duration::from_secs(3), "{pause:?}");
-        record.judge(&cluster.client(survivor)).await;
+        record.verify(&cluster.client(survivor)).await;
 
         // The watch on a survivor saw every put under its prefix since the mark exactly once.
         let last = cluster.client(survivor).put("load/end", "x").await.unwrap();
@@ -66,31 +66,31 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
 /// Like a kill, but the leader's connections stay open, so nothing signals that it is gone. No client of another member
 /// hangs on it, even one whose write was forwarded to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_falls_silent_is_replaced_and_nobody_waits_for_it() {
+async fn a_frozen_leader_is_replaced_without_blocking_requests() {
     let cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let load = Load::start((0..6).map(|i| cluster.client(others[i % 2])).collect());
-    load.goes_on(100).await;
+    load.wait_for_progress(100).await;
     cluster.freeze(leader);
     let frozen = Instant::now();
-    load.goes_on(100).await;
+    load.wait_for_progress(100).await;
     let record = load.stop().await;
-    let (pause, longest) = (record.resumed_after(frozen), record.longest);
+    let (pause, max_latency) = (record.resumed_after(frozen), record.max_latency);
     println!(
-        "{} acknowledged, {} refused, pause {pause:?}, longest wait {longest:?}",
+        "{} acknowledged, {} refused, pause {pause:?}, longest wait {max_latency:?}",
         record.puts.len(),
         record.refused
     );
     // Half the write timeout: a lost response is abandoned sooner than that.
-    assert!(pause < Duration::from_secs(3) && longest < Duration::from_millis(3500), "{pause:?} {longest:?}");
+    assert!(pause < Duration::from_secs(3) && max_latency < Duration::from_millis(3500), "{pause:?} {max_latency:?}");
     cluster.thaw(leader);
-    record.judge(&cluster.client(leader)).await;
+    record.verify(&cluster.client(leader)).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_five_dead_all_works_three_dead_it_refuses() {
+async fn five_members_tolerate_two_failures_but_not_three() {
     let mut cluster = Cluster::start(5, &[]).await;
     let first = cluster.client(0).put("a", "1").await.unwrap();
     let leader = cluster.leader().await;
@@ -101,8 +101,8 @@ async fn two_of_five_dead_all_works_three_dead_it_refuses() {
     poll::found("writes with two dead", TIMEOUT, async || client.put("a", "2").await.ok()).await.unwrap();
     assert_eq!(client.get("a").await.unwrap().unwrap().value, "2");
     cluster.kill(third);
-    let refused = timeout(TIMEOUT, client.put("a", "3")).await.unwrap().unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused:?}");
+    let error = timeout(TIMEOUT, client.put("a", "3")).await.unwrap().unwrap_err();
+    assert_eq!(error.code(), tonic::Code::Unavailable, "{error:?}");
     // Serializable reads are still served.
     let list = client.list("a", true).await.unwrap();
     assert!(list.kvs[0].mod_revision > first);
@@ -112,11 +112,11 @@ async fn two_of_five_dead_all_works_three_dead_it_refuses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_away_for_long_gets_a_snapshot_and_its_watches_go_on() {
+async fn a_lagging_member_gets_a_snapshot_and_its_watches_continue() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
-    let away = (leader + 1) % 3;
-    cluster.kill(away);
+    let lagging = (leader + 1) % 3;
+    cluster.kill(lagging);
     let mut logs: Vec<_> = std::fs::read_dir(cluster.data_dir(leader).join("wal")).unwrap().collect();
     let beginning = logs.pop().unwrap().unwrap().path();
     assert!(logs.is_empty());
@@ -138,12 +138,12 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot_and_its_watches_go_on()
     })
     .await
     .unwrap();
-    assert_eq!(cluster.snapshots(away), 0);
-    cluster.restart(&[away]).await;
+    assert_eq!(cluster.snapshots(lagging), 0);
+    cluster.restart(&[lagging]).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
-    assert_eq!(cluster.snapshots(away), 1, "it was given one");
+    assert_eq!(cluster.snapshots(lagging), 1, "it was given one");
     let first = client.put("w/0", "x").await.unwrap();
-    let mut watch = open(&cluster.client(away), "w/", first).await;
+    let mut watch = open(&cluster.client(lagging), "w/", first).await;
     let mut last = first;
     for i in 1..20 {
         last = client.put(&format!("w/{i}"), "x").await.unwrap();
@@ -154,7 +154,7 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot_and_its_watches_go_on()
 /// The member may have acknowledged entries that it no longer has, so it is not repopulated automatically. It must not
 /// bring down other members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_lost_its_data_does_not_end_the_leader() {
+async fn a_wiped_member_does_not_crash_the_leader() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     let (wiped, third) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -166,7 +166,7 @@ async fn a_member_that_lost_its_data_does_not_end_the_leader() {
     cluster.kill(wiped);
     cluster.wipe(wiped);
     cluster.run(wiped);
-    poll::found("the leader to tell of it", TIMEOUT, async || {
+    poll::found("the leader to report it", TIMEOUT, async || {
         cluster.log(leader).contains("lost data that it had acknowledged").then_some(())
     })
     .await
@@ -191,8 +191,8 @@ async fn any_member_serves() {
         assert_eq!(read.kvs[0].mod_revision, revision);
         let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
         let lease = client.leases().lease_grant(grant).await.unwrap().into_inner().id;
-        let look = pb::LeaseTimeToLiveRequest { id: lease, keys: false };
-        assert!(client.leases().lease_time_to_live(look).await.unwrap().into_inner().ttl > 50);
+        let ttl_request = pb::LeaseTimeToLiveRequest { id: lease, keys: false };
+        assert!(client.leases().lease_time_to_live(ttl_request).await.unwrap().into_inner().ttl > 50);
         let members =
             client.members().member_list(pb::MemberListRequest::default()).await.unwrap().into_inner().members;
         assert!(members.iter().all(|m| !m.client_ur_ls.is_empty() && !m.peer_ur_ls.is_empty()), "{members:?}");
@@ -200,45 +200,49 @@ async fn any_member_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lead_is_handed_round_under_load_and_nothing_is_lost() {
+async fn leadership_transfers_under_load_lose_nothing() {
     let cluster = Cluster::start(3, &[]).await;
     let load = Load::start((0..6).map(|i| cluster.client(i % 3)).collect());
     for _ in 0..3 {
-        load.goes_on(50).await;
+        load.wait_for_progress(50).await;
         let leader = cluster.leader().await;
         let successor = cluster.client((leader + 1) % 3);
         let target = successor.status().await.unwrap().header.unwrap().member_id;
-        let asked = pb::MoveLeaderRequest { target_id: target };
-        let refused = successor.maintenance().move_leader(asked).await.unwrap_err();
-        assert_eq!(refused.message(), "etcdserver: not leader");
-        cluster.client(leader).maintenance().move_leader(asked).await.unwrap();
-        assert_eq!(cluster.client(leader).status().await.unwrap().leader, target, "it leads when the answer comes");
+        let transfer = pb::MoveLeaderRequest { target_id: target };
+        let error = successor.maintenance().move_leader(transfer).await.unwrap_err();
+        assert_eq!(error.message(), "etcdserver: not leader");
+        cluster.client(leader).maintenance().move_leader(transfer).await.unwrap();
+        assert_eq!(
+            cluster.client(leader).status().await.unwrap().leader,
+            target,
+            "it is the leader by the time of the response"
+        );
     }
-    load.goes_on(50).await;
-    load.stop().await.judge(&cluster.client(0)).await;
+    load.wait_for_progress(50).await;
+    load.stop().await.verify(&cluster.client(0)).await;
     let unknown = pb::MoveLeaderRequest { target_id: 1 };
     let leader = cluster.leader().await;
-    let refused = cluster.client(leader).maintenance().move_leader(unknown).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: bad leader transferee");
+    let error = cluster.client(leader).maintenance().move_leader(unknown).await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: bad leader transferee");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lead_that_nobody_can_take_is_kept_and_holds_nothing_up() {
+async fn a_failed_leadership_transfer_blocks_nothing() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
-    let away = (leader + 1) % 3;
-    let target = cluster.client(away).status().await.unwrap().header.unwrap().member_id;
-    cluster.kill(away);
-    let (client, asking) = (cluster.client(leader), cluster.client(leader));
-    let asked = tokio::spawn(async move {
-        asking.maintenance().move_leader(pb::MoveLeaderRequest { target_id: target }).await.unwrap_err()
+    let lagging = (leader + 1) % 3;
+    let target = cluster.client(lagging).status().await.unwrap().header.unwrap().member_id;
+    cluster.kill(lagging);
+    let (client, requester) = (cluster.client(leader), cluster.client(leader));
+    let transfer = tokio::spawn(async move {
+        requester.maintenance().move_leader(pb::MoveLeaderRequest { target_id: target }).await.unwrap_err()
     });
     // A leader that is stepping down accepts nothing, so these writes would eventually fail if it waited for its
     // successor.
-    while !asked.is_finished() {
+    while !transfer.is_finished() {
         client.put("meanwhile", "x").await.unwrap();
     }
-    assert_eq!(asked.await.unwrap().message(), "etcdserver: request timed out, leader transfer took too long");
+    assert_eq!(transfer.await.unwrap().message(), "etcdserver: request timed out, leader transfer took too long");
     assert_eq!(cluster.leader().await, leader);
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Record {
     /// When acknowledged writes began and ended.
     pub(crate) acknowledged: Vec<(Instant, Instant)>,
     /// The longest latency of any request, successful or not.
-    pub(crate) longest: Duration,
+    pub(crate) max_latency: Duration,
     pub(crate) refused: usize,
     faults: Vec<String>,
 }
@@ -64,7 +64,7 @@ impl Load {
     }
 
     /// Waits until more than `more` further writes are acknowledged.
-    pub(crate) async fn goes_on(&self, more: usize) {
+    pub(crate) async fn wait_for_progress(&self, more: usize) {
         let before = self.acknowledged().await;
         poll::found("writes to go on", TIMEOUT, async || (self.acknowledged().await > before + more).then_some(()))
             .await
@@ -89,16 +89,16 @@ async fn step(
     stop: &AtomicBool,
 ) {
     let limit = Duration::from_secs(10);
-    let read = poll::found("an answer to a read", TIMEOUT, async || {
+    let read = poll::found("a response to a read", TIMEOUT, async || {
         if stop.load(Ordering::Relaxed) {
             return Some(None);
         }
         // A read must reflect every write that was acknowledged to any client before it began.
         let floor = newest.load(Ordering::SeqCst);
-        let asked = Instant::now();
-        let answer = tokio::time::timeout(limit, client.get(REGISTER)).await;
-        record.lock().await.waited(asked);
-        match answer {
+        let sent = Instant::now();
+        let response = tokio::time::timeout(limit, client.get(REGISTER)).await;
+        record.lock().await.waited(sent);
+        match response {
             Ok(Ok(kv)) => Some(Some((floor, kv.map_or(0, |kv| kv.mod_revision)))),
             _ => {
                 record.lock().await.refused += 1;
@@ -110,15 +110,15 @@ async fn step(
     if seen < floor {
         record.lock().await.faults.push(format!("a read saw {seen} after {floor} was acknowledged"));
     }
-    let began = Instant::now();
-    let answer = tokio::time::timeout(limit, client.swap(REGISTER, seen, format!("{i}-{n}"))).await;
-    record.lock().await.waited(began);
-    match answer {
+    let started = Instant::now();
+    let response = tokio::time::timeout(limit, client.swap(REGISTER, seen, format!("{i}-{n}"))).await;
+    record.lock().await.waited(started);
+    match response {
         Ok(Ok(Ok(to))) => {
             newest.fetch_max(to, Ordering::SeqCst);
             let mut record = record.lock().await;
             record.swaps.push(Swap { from: seen, to });
-            record.acknowledged.push((began, Instant::now()));
+            record.acknowledged.push((started, Instant::now()));
         }
         Ok(Ok(Err(_))) => {}
         _ => {
@@ -127,14 +127,14 @@ async fn step(
         }
     }
     let key = format!("load/{i}/{n}");
-    let began = Instant::now();
-    let answer = tokio::time::timeout(limit, client.put(&key, vec![b'v'; 200])).await;
-    record.lock().await.waited(began);
-    match answer {
+    let started = Instant::now();
+    let response = tokio::time::timeout(limit, client.put(&key, vec![b'v'; 200])).await;
+    record.lock().await.waited(started);
+    match response {
         Ok(Ok(revision)) => {
             let mut record = record.lock().await;
             record.puts.push((key, revision));
-            record.acknowledged.push((began, Instant::now()));
+            record.acknowledged.push((started, Instant::now()));
         }
         _ => record.lock().await.refused += 1,
     }
@@ -142,16 +142,16 @@ async fn step(
 
 impl Record {
     fn waited(&mut self, since: Instant) {
-        self.longest = self.longest.max(since.elapsed());
+        self.max_latency = self.max_latency.max(since.elapsed());
     }
 
     /// Checks the history against the store's final contents.
-    pub(crate) async fn judge(&self, client: &Client) {
+    pub(crate) async fn verify(&self, client: &Client) {
         assert!(self.faults.is_empty(), "{:?}", self.faults);
         let kvs = client.list("load/", false).await.unwrap().kvs;
-        let there: std::collections::HashMap<_, _> = kvs.iter().map(|kv| (kv.key.to_vec(), kv.mod_revision)).collect();
+        let stored: std::collections::HashMap<_, _> = kvs.iter().map(|kv| (kv.key.to_vec(), kv.mod_revision)).collect();
         for (key, revision) in &self.puts {
-            assert_eq!(there.get(key.as_bytes()), Some(revision), "{key} was acknowledged");
+            assert_eq!(stored.get(key.as_bytes()), Some(revision), "{key} was acknowledged");
         }
         // No two swaps replaced the same revision, and revisions are unique.
         let mut froms: Vec<_> = self.swaps.iter().map(|s| s.from).collect();
@@ -169,7 +169,7 @@ impl Record {
 
     /// The time from `moment` until the first acknowledgement of a write that began after it.
     pub(crate) fn resumed_after(&self, moment: Instant) -> Duration {
-        let later = self.acknowledged.iter().filter(|(began, _)| *began >= moment);
+        let later = self.acknowledged.iter().filter(|(started, _)| *started >= moment);
         later.map(|(_, ended)| *ended - moment).min().expect("a write after the moment")
     }
 }

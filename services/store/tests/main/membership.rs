@@ -6,20 +6,20 @@ use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::cluster::assert_same_data;
 use crate::history::Load;
-use crate::support::{Answer, Client, Cluster};
+use crate::support::{Client, Cluster, RpcResult};
 
 const NOT_IN_SYNC: &str = "etcdserver: can only promote a learner member which is in sync with leader";
 
-async fn add(client: &Client, url: String, is_learner: bool) -> Answer<u64> {
+async fn add(client: &Client, url: String, is_learner: bool) -> RpcResult<u64> {
     let request = pb::MemberAddRequest { peer_ur_ls: vec![url], is_learner };
     Ok(client.members().member_add(request).await?.into_inner().member.unwrap().id)
 }
 
-async fn promote(client: &Client, id: u64) -> Answer<()> {
+async fn promote(client: &Client, id: u64) -> RpcResult<()> {
     client.members().member_promote(pb::MemberPromoteRequest { id }).await.map(drop)
 }
 
-async fn remove(client: &Client, id: u64) -> Answer<()> {
+async fn remove(client: &Client, id: u64) -> RpcResult<()> {
     client.members().member_remove(pb::MemberRemoveRequest { id }).await.map(drop)
 }
 
@@ -60,11 +60,11 @@ async fn wait_until_voter(cluster: &Cluster, i: usize) {
 }
 
 /// An election may cause another error first, but no attempt may succeed.
-async fn assert_rejected(attempt: impl AsyncFn() -> Answer<()>, expected: &str) {
+async fn assert_rejected(attempt: impl AsyncFn() -> RpcResult<()>, expected: &str) {
     poll::found(expected, TIMEOUT, async || (message(attempt().await) == expected).then_some(())).await.unwrap();
 }
 
-fn message<T: std::fmt::Debug>(result: Answer<T>) -> String {
+fn message<T: std::fmt::Debug>(result: RpcResult<T>) -> String {
     result.unwrap_err().message().to_owned()
 }
 
@@ -84,7 +84,7 @@ async fn one_member_grows_to_three_under_load_and_is_then_removed() {
     let load = Load::start(vec![first.clone(), first.clone()]);
     cluster.configure_joiner();
     add_member(&cluster, &first, 1, false).await;
-    load.goes_on(50).await;
+    load.wait_for_progress(50).await;
     cluster.restart(&[1]).await;
     wait_until_voter(&cluster, 1).await;
 
@@ -96,8 +96,8 @@ async fn one_member_grows_to_three_under_load_and_is_then_removed() {
     cluster.restart(&[2]).await;
     assert!(cluster.client(2).status().await.unwrap().is_learner);
     until_listed(&second, async || drop(promote(&second, learner).await), |m| m.iter().all(|m| !m.is_learner)).await;
-    load.goes_on(50).await;
-    load.stop().await.judge(&cluster.client(2)).await;
+    load.wait_for_progress(50).await;
+    load.stop().await.verify(&cluster.client(2)).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
 
     // The founder still leads, so it hands over first.

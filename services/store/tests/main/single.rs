@@ -17,11 +17,11 @@ async fn acknowledged_writes_survive_kill_9() {
     for round in 0..4 {
         let load = Load::start(vec![cluster.client(0); 8]);
         // Hit a different phase of a batch in each round.
-        load.goes_on(100 + round * 37).await;
+        load.wait_for_progress(100 + round * 37).await;
         cluster.kill(0);
         let record = load.stop().await;
         cluster.restart(&[0]).await;
-        record.judge(&cluster.client(0)).await;
+        record.verify(&cluster.client(0)).await;
         let revision = cluster.client(0).read_index().await.unwrap().revision;
         assert!(revision > last_revision);
         last_revision = revision;
@@ -32,7 +32,7 @@ async fn acknowledged_writes_survive_kill_9() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_is_cut_and_a_start_from_a_snapshot_has_everything() {
+async fn the_log_is_purged_and_a_restart_from_a_snapshot_loses_nothing() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let mut puts = tokio::task::JoinSet::new();
@@ -67,7 +67,7 @@ async fn the_log_is_cut_and_a_start_from_a_snapshot_has_everything() {
     assert_eq!(client.list("big/", false).await.unwrap().count, 300);
     assert_eq!(client.read_index().await.unwrap().incarnation, incarnation);
     client.put("one more", "x").await.unwrap();
-    let metrics = cluster.page(0, "/metrics").await;
+    let metrics = cluster.http_get(0, "/metrics").await;
     assert!(metrics.contains("etcd_disk_wal_fsync_duration_seconds"), "{metrics}");
 }
 
@@ -80,7 +80,7 @@ fn damage(path: &std::path::Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_snapshot_is_made_again_from_the_log_or_refused() {
+async fn a_damaged_snapshot_is_rebuilt_from_the_log_or_rejected() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     for i in 0..60 {
@@ -117,9 +117,9 @@ async fn a_damaged_snapshot_is_made_again_from_the_log_or_refused() {
     for file in std::fs::read_dir(&wal).unwrap() {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
-    let refused = cluster.command(0).output().unwrap();
-    assert!(!refused.status.success());
-    let text = String::from_utf8_lossy(&refused.stderr).into_owned() + &String::from_utf8_lossy(&refused.stdout);
+    let rejected = cluster.command(0).output().unwrap();
+    assert!(!rejected.status.success());
+    let text = String::from_utf8_lossy(&rejected.stderr).into_owned() + &String::from_utf8_lossy(&rejected.stdout);
     assert!(text.contains("the log is missing, but there is a snapshot up to entry"), "{text}");
     assert_eq!(cluster.snapshots(0), 1);
 }
@@ -161,16 +161,16 @@ async fn causes_come_back_from_ranges_and_watches_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_end_after_a_restart_too_and_never_early() {
+async fn leases_expire_after_a_restart_and_never_early() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let grant = pb::LeaseGrantRequest { ttl: 3, id: 5 };
     client.leases().lease_grant(grant).await.unwrap();
     let put = pb::PutRequest { key: "leased".into(), lease: 5, ..Default::default() };
     client.kv().put(put).await.unwrap();
-    poll::found("most of its life to be over", TIMEOUT, async || {
-        let look = pb::LeaseTimeToLiveRequest { id: 5, keys: false };
-        (client.leases().lease_time_to_live(look).await.unwrap().into_inner().ttl <= 1).then_some(())
+    poll::found("most of the TTL to pass", TIMEOUT, async || {
+        let ttl_request = pb::LeaseTimeToLiveRequest { id: 5, keys: false };
+        (client.leases().lease_time_to_live(ttl_request).await.unwrap().into_inner().ttl <= 1).then_some(())
     })
     .await
     .unwrap();
@@ -186,7 +186,7 @@ async fn leases_end_after_a_restart_too_and_never_early() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_refused() {
+async fn untrusted_clients_are_rejected() {
     let cluster = Cluster::start(1, &[]).await;
     assert!(cluster.client_with(0, false).get("a").await.is_err());
     assert!(cluster.client(0).get("a").await.is_ok());
@@ -198,15 +198,15 @@ async fn strangers_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_store_takes_deletions_and_says_why() {
+async fn a_full_store_accepts_deletions_and_reports_no_space() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes=1000000"]).await;
     let client = cluster.client(0);
-    let refused =
+    let rejected =
         poll::found("the quota to be spent", TIMEOUT, async || client.put("fill", vec![b'x'; 100_000]).await.err())
             .await
             .unwrap();
-    assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-    assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
+    assert_eq!(rejected.code(), tonic::Code::ResourceExhausted);
+    assert_eq!(rejected.message(), "etcdserver: mvcc: database space exceeded");
     let delete = pb::DeleteRangeRequest { key: "fill".into(), ..Default::default() };
     client.kv().delete_range(delete.clone()).await.unwrap();
     // Delete in a transaction, as an API server does.

@@ -20,7 +20,7 @@ use trireme_service::tls::{self, Authorities, Identity};
 use trireme_testkit::poll::{self, TIMEOUT};
 use trireme_testkit::ports;
 
-pub(crate) type Answer<T> = Result<T, tonic::Status>;
+pub(crate) type RpcResult<T> = Result<T, tonic::Status>;
 
 fn write_pki(dir: &Path) {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -39,7 +39,7 @@ fn write_pki(dir: &Path) {
 pub(crate) struct Member {
     pub(crate) name: String,
     client_port: u16,
-    pub(crate) pages_port: u16,
+    pub(crate) metrics_port: u16,
     peer_port: u16,
     /// Whether it starts with `--initial-cluster-state=existing`.
     pub(crate) joins: bool,
@@ -48,8 +48,8 @@ pub(crate) struct Member {
 
 impl Member {
     fn new(i: usize) -> Self {
-        let [client_port, pages_port, peer_port] = [(); 3].map(|()| ports::reserve().unwrap());
-        Self { name: format!("m{i}"), client_port, pages_port, peer_port, joins: false, child: None }
+        let [client_port, metrics_port, peer_port] = [(); 3].map(|()| ports::reserve().unwrap());
+        Self { name: format!("m{i}"), client_port, metrics_port, peer_port, joins: false, child: None }
     }
 }
 
@@ -150,7 +150,7 @@ impl Cluster {
             ("peer-cert-file", pki("member.crt")),
             ("peer-key-file", pki("member.key")),
             ("peer-trusted-ca-file", pki("ca.crt")),
-            ("listen-metrics-urls", format!("http://127.0.0.1:{}", member.pages_port)),
+            ("listen-metrics-urls", format!("http://127.0.0.1:{}", member.metrics_port)),
         ];
         let mut command = Command::new(env!("CARGO_BIN_EXE_trireme-store"));
         command.args(flags.map(|(flag, value)| format!("--{flag}={value}"))).args(&self.flags);
@@ -237,14 +237,14 @@ impl Cluster {
     }
 
     /// Requests a path on a member's health and metrics port.
-    pub(crate) async fn page(&self, i: usize, path: &str) -> String {
+    pub(crate) async fn http_get(&self, i: usize, path: &str) -> String {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
-        let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", self.members[i].pages_port)).await.unwrap();
+        let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", self.members[i].metrics_port)).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 }
 
@@ -301,43 +301,43 @@ impl Client {
         MaintenanceClient::new(self.channel.clone())
     }
 
-    pub(crate) async fn read_index(&self) -> Answer<trireme_proto::store::v1::ReadIndexResponse> {
+    pub(crate) async fn read_index(&self) -> RpcResult<trireme_proto::store::v1::ReadIndexResponse> {
         let request = trireme_proto::store::v1::ReadIndexRequest {};
         Ok(StoreClient::new(self.channel.clone()).read_index(request).await?.into_inner())
     }
 
-    pub(crate) async fn status(&self) -> Answer<pb::StatusResponse> {
+    pub(crate) async fn status(&self) -> RpcResult<pb::StatusResponse> {
         Ok(self.maintenance().status(pb::StatusRequest {}).await?.into_inner())
     }
 
     /// The hash of the data up to a revision.
-    pub(crate) async fn hash(&self, revision: i64) -> Answer<u32> {
+    pub(crate) async fn hash(&self, revision: i64) -> RpcResult<u32> {
         Ok(self.maintenance().hash_kv(pb::HashKvRequest { revision }).await?.into_inner().hash)
     }
 
     /// Puts a value, and returns the revision.
-    pub(crate) async fn put(&self, key: &str, value: impl Into<Bytes>) -> Answer<i64> {
+    pub(crate) async fn put(&self, key: &str, value: impl Into<Bytes>) -> RpcResult<i64> {
         let request = pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
         Ok(self.kv().put(request).await?.into_inner().header.unwrap().revision)
     }
 
-    pub(crate) async fn get(&self, key: &str) -> Answer<Option<trireme_proto::mvccpb::KeyValue>> {
+    pub(crate) async fn get(&self, key: &str) -> RpcResult<Option<trireme_proto::mvccpb::KeyValue>> {
         let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
         Ok(self.kv().range(request).await?.into_inner().kvs.pop())
     }
 
-    pub(crate) async fn list(&self, prefix: &str, serializable: bool) -> Answer<pb::RangeResponse> {
+    pub(crate) async fn list(&self, prefix: &str, serializable: bool) -> RpcResult<pb::RangeResponse> {
         let key = prefix.to_owned().into();
         let request = pb::RangeRequest { key, range_end: end_of(prefix), serializable, ..Default::default() };
         Ok(self.kv().range(request).await?.into_inner())
     }
 
-    pub(crate) async fn compact(&self, revision: i64) -> Answer<()> {
+    pub(crate) async fn compact(&self, revision: i64) -> RpcResult<()> {
         self.kv().compact(pb::CompactionRequest { revision, physical: true }).await.map(drop)
     }
 
     /// Sets a key if it has the expected revision. Returns the new revision, or `Err` on a mismatch.
-    pub(crate) async fn swap(&self, key: &str, expected: i64, value: String) -> Answer<Result<i64, i64>> {
+    pub(crate) async fn swap(&self, key: &str, expected: i64, value: String) -> RpcResult<Result<i64, i64>> {
         let compare = pb::Compare {
             result: CompareResult::Equal as i32,
             target: CompareTarget::Mod as i32,
@@ -348,9 +348,9 @@ impl Client {
         let put = pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
         let success = vec![pb::RequestOp { request: Some(Request::RequestPut(put)) }];
         let txn = pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() };
-        let answer = self.kv().txn(txn).await?.into_inner();
-        let revision = answer.header.unwrap().revision;
-        Ok(if answer.succeeded { Ok(revision) } else { Err(revision) })
+        let response = self.kv().txn(txn).await?.into_inner();
+        let revision = response.header.unwrap().revision;
+        Ok(if response.succeeded { Ok(revision) } else { Err(revision) })
     }
 }
 

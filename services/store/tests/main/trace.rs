@@ -22,8 +22,8 @@ struct Span {
 }
 
 async fn spans(cluster: &Cluster, i: usize) -> Vec<Span> {
-    let page = cluster.page(i, &format!("/debug/spans?trace={TRACE}")).await;
-    let body = page.split_once("\r\n\r\n").unwrap().1;
+    let response = cluster.http_get(i, &format!("/debug/spans?trace={TRACE}")).await;
+    let body = response.split_once("\r\n\r\n").unwrap().1;
     let from = body.find(['[', '{']).unwrap();
     let to = body.rfind([']', '}']).unwrap();
     let value: serde_json::Value = serde_json::from_str(&body[from..=to]).unwrap();
@@ -35,7 +35,7 @@ async fn spans(cluster: &Cluster, i: usize) -> Vec<Span> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_traced_write_is_one_chain_over_all_members_and_is_told_once() {
+async fn a_traced_write_forms_one_chain_across_members_without_duplicates() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     let entry = (leader + 1) % 3;

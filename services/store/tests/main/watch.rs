@@ -63,7 +63,7 @@ async fn put_three(client: &Client, n: i64) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watchers_from_anywhere_see_the_same() {
+async fn watchers_see_the_same_events_from_any_revision() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let first = put_three(&client, 0).await;
@@ -82,7 +82,7 @@ async fn watchers_from_anywhere_see_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watcher_that_does_not_read_holds_up_nobody_and_misses_nothing() {
+async fn a_slow_watcher_blocks_no_writes_and_misses_nothing() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let first = put_three(&client, 0).await;
@@ -104,7 +104,7 @@ async fn a_watcher_that_does_not_read_holds_up_nobody_and_misses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_ends_watches_of_what_is_gone_only() {
+async fn a_compaction_cancels_only_watches_of_compacted_revisions() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let first = put_three(&client, 0).await;
@@ -123,7 +123,7 @@ async fn a_compaction_ends_watches_of_what_is_gone_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_behind_a_slow_stream_ends_only_what_it_took_something_from() {
+async fn a_compaction_cancels_only_the_affected_watches_of_a_slow_stream() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     // Two watches on one stream: one will miss events, and the other waits for a future revision.

@@ -73,7 +73,7 @@ impl WatchStream {
                     changed.map_err(|_| Gone)?;
                     self.advance().await?;
                 }
-                _ = ticks.tick() => self.tell_progress().await?,
+                _ = ticks.tick() => self.notify_progress().await?,
                 () = out.closed() => return Ok(()),
             }
         }
@@ -98,21 +98,21 @@ impl WatchStream {
         let view = self.advance().await?;
         let current = view.state.revision;
         let created = WatchResponse { created: true, ..self.response(current) };
-        let refused = |reason: String| WatchResponse {
+        let rejected = |reason: String| WatchResponse {
             watch_id: NO_WATCH,
             canceled: true,
             cancel_reason: reason,
             ..created.clone()
         };
         if request.start_revision < 0 {
-            return self.send(refused(Error::Compacted.to_string())).await;
+            return self.send(rejected(Error::Compacted.to_string())).await;
         }
         let from = if request.start_revision == 0 { current + 1 } else { request.start_revision };
         let Some(watcher) = Watcher::new(&request, from) else {
-            return self.send(refused("mvcc: watcher range is empty".into())).await;
+            return self.send(rejected("mvcc: watcher range is empty".into())).await;
         };
         if request.watch_id != 0 && self.watchers.contains_key(&request.watch_id) {
-            return self.send(refused("mvcc: duplicate watch ID provided on the WatchStream".into())).await;
+            return self.send(rejected("mvcc: duplicate watch ID provided on the WatchStream".into())).await;
         }
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         self.send(WatchResponse { watch_id: id, ..created }).await?;
@@ -174,7 +174,7 @@ impl WatchStream {
 
     async fn catch_up(&mut self, view: &View) -> Sent {
         if self.position + 1 < view.state.first_logged() {
-            self.give_up(view).await?;
+            self.cancel_compacted(view).await?;
         }
         let mut batch = Batch::default();
         for (revision, changes) in view.state.changes_from(self.position + 1) {
@@ -188,11 +188,11 @@ impl WatchStream {
     }
 
     /// Cancels the watches whose next revision was compacted. The others resume at the oldest available change.
-    async fn give_up(&mut self, view: &View) -> Sent {
+    async fn cancel_compacted(&mut self, view: &View) -> Sent {
         let first = view.state.first_logged();
         self.position = first - 1;
-        let ended: Vec<i64> = self.watchers.iter().filter(|(_, w)| w.from < first).map(|(id, _)| *id).collect();
-        for id in ended {
+        let compacted_ids: Vec<i64> = self.watchers.iter().filter(|(_, w)| w.from < first).map(|(id, _)| *id).collect();
+        for id in compacted_ids {
             self.watchers.remove(&id);
             metrics::gauge!("etcd_debugging_mvcc_watcher_total").decrement(1.0);
             self.send(compacted(id, self.response(0), view.state.compacted)).await?;
@@ -226,16 +226,16 @@ impl WatchStream {
         Ok(())
     }
 
-    async fn tell_progress(&mut self) -> Sent {
+    async fn notify_progress(&mut self) -> Sent {
         self.advance().await?;
-        let mut quiet = Vec::new();
+        let mut idle_ids = Vec::new();
         for (id, watcher) in &mut self.watchers {
             if watcher.progress && watcher.idle {
-                quiet.push(*id);
+                idle_ids.push(*id);
             }
             watcher.idle = true;
         }
-        for id in quiet {
+        for id in idle_ids {
             self.send(WatchResponse { watch_id: id, ..self.response(self.position) }).await?;
         }
         Ok(())

@@ -21,7 +21,7 @@ pub(crate) use rules::{MemberChange, Roster};
 use super::discovery::Probe;
 use super::types::{Member, StoredMembership, stored_membership_from_proto};
 use super::writes::was_not_sent;
-use super::{Node, REQUEST_TIME};
+use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 
 impl From<&StoredMembership> for Roster {
@@ -48,7 +48,7 @@ impl Node {
 
     /// Applies a change through the leader, and returns the new membership.
     pub(crate) async fn change_members(&self, change: MemberChange) -> Result<Roster> {
-        let deadline = Instant::now() + REQUEST_TIME;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
             let leader = self.leader(deadline).await?;
             let result = if leader == self.id() {
@@ -80,7 +80,7 @@ impl Node {
     ) -> Result<StoredMembership> {
         let mut client = self.client(leader).ok_or(Error::NotLeader)?;
         let request = pb::ChangeMembersRequest { cluster_id: self.cluster_id(), change: Some(change.clone().into()) };
-        let response = match self.answered(leader, deadline, client.change_members(request)).await? {
+        let response = match self.await_response(leader, deadline, client.change_members(request)).await? {
             Ok(response) => response.into_inner(),
             Err(status) if status.code() == Code::FailedPrecondition || was_not_sent(&status) => {
                 return Err(Error::NotLeader);
@@ -102,7 +102,7 @@ impl Node {
     /// Applies a change as the leader. [`Error::NotLeader`] means that nothing was changed.
     pub(super) async fn change_members_here(&self, change: &MemberChange) -> Result<StoredMembership> {
         let _one_at_a_time = self.0.changing.lock().await;
-        if !self.standing().leads || self.is_leaving() {
+        if !self.cluster_status().leads || self.is_transferring_leadership() {
             return Err(Error::NotLeader);
         }
         let roster = Roster::from(&self.memberships().await?.0);
@@ -136,7 +136,7 @@ impl Node {
 
     /// The caller holds the `changing` lock.
     async fn commit_membership(&self, operation: ChangeMembers<u64, Member>) -> Result<()> {
-        let commit = tokio::time::timeout(REQUEST_TIME, self.raft().change_membership(operation, false));
+        let commit = tokio::time::timeout(REQUEST_TIMEOUT, self.raft().change_membership(operation, false));
         match commit.await.map_err(|_| Error::TimedOut)? {
             Ok(_) => Ok(()),
             Err(RaftError::Fatal(_)) => Err(Error::Stopped),
@@ -165,7 +165,7 @@ impl Node {
 
     /// Whether a member receives the leader's current log within an election timeout.
     async fn is_in_sync(&self, id: u64) -> bool {
-        let last = self.standing().last_index;
+        let last = self.cluster_status().last_index;
         self.has_matched(id, Some(last), Instant::now() + self.0.settings.election).await.is_ok()
     }
 }

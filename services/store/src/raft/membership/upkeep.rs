@@ -17,8 +17,8 @@ impl Node {
     pub(in crate::raft) async fn maintain_membership(self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if self.standing().leads
-                && !self.is_leaving()
+            if self.cluster_status().leads
+                && !self.is_transferring_leadership()
                 && let Err(error) = self.complete_changes().await
             {
                 tracing::debug!(%error, "failed to update the membership; retrying");
@@ -69,7 +69,7 @@ impl Node {
     pub(crate) async fn removed(&self) {
         loop {
             tokio::time::sleep(self.0.settings.election).await;
-            if self.0.heard_from_leader.swap(false, Ordering::Relaxed) || self.standing().leads {
+            if self.0.leader_contacted.swap(false, Ordering::Relaxed) || self.cluster_status().leads {
                 continue;
             }
             let Ok((own, _)) = self.memberships().await else { continue };

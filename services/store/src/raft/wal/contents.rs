@@ -84,17 +84,19 @@ impl Contents {
 
     /// Recovers from an older snapshot, or from none, because the later ones are damaged. The log must hold all their
     /// entries, including the last one with a matching term, since this member may have acknowledged them.
-    pub(super) fn stand_in(&mut self, snapshot: Option<LogId>, damaged: &[Damaged]) -> Result<()> {
+    pub(super) fn replace_damaged_snapshots(&mut self, snapshot: Option<LogId>, damaged: &[Damaged]) -> Result<()> {
         let Some(newest) = damaged.first() else { return Ok(()) };
         let begins = snapshot.map_or(0, |id| id.index + 1);
         let first = self.entries.front().map(|entry| entry.log_id.index);
         if first.is_none_or(|first| first > begins) {
-            return Err(newest.refused(format!("it does not reach back to entry {begins}")));
+            return Err(newest.unrecoverable(format!("it does not reach back to entry {begins}")));
         }
         for lost in damaged {
             let mut ids = self.entries.iter().map(|entry| entry.log_id);
             let Some(last) = ids.find(|id| (id.index, id.leader_id.term) == lost.last) else {
-                return Err(lost.refused(format!("it does not hold entry {} of term {}", lost.last.0, lost.last.1)));
+                return Err(
+                    lost.unrecoverable(format!("it does not hold entry {} of term {}", lost.last.0, lost.last.1))
+                );
             };
             // Snapshots contain only committed entries.
             self.committed = self.committed.max(Some(last));

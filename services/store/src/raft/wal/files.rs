@@ -43,7 +43,7 @@ pub(super) fn create_file(dir: &Path, number: u64, state: &pb::LogFrame) -> Resu
 
 /// Whether a file was initialized: its header and first frame were written, even if they are now damaged. If they never
 /// reached the disk, the file cannot hold acknowledged entries.
-pub(super) fn is_begun(path: &Path, number: u64) -> Result<bool> {
+pub(super) fn is_initialized(path: &Path, number: u64) -> Result<bool> {
     let bytes = std::fs::read(path)?;
     let head = file_head(number);
     if bytes.len() < FILE_HEAD {

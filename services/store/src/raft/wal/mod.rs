@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use trireme_proto::raft::v1 as pb;
 
 pub(super) use contents::Contents;
-use files::{create_file, file_numbers, is_begun, path_of, read_file};
+use files::{create_file, file_numbers, is_initialized, path_of, read_file};
 
 use super::frame::encode_frame;
 use super::snapshot_store::Damaged;
@@ -56,8 +56,8 @@ impl Wal {
         let mut numbers = file_numbers(dir)?;
         // Only an uninitialized file is skipped. It is removed once everything else is known to be valid.
         let last = numbers.last().copied();
-        let not_begun = match last {
-            Some(last) if !is_begun(&path_of(dir, last), last)? => numbers.pop(),
+        let uninitialized = match last {
+            Some(last) if !is_initialized(&path_of(dir, last), last)? => numbers.pop(),
             _ => None,
         };
         if let Some(gap) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
@@ -75,7 +75,7 @@ impl Wal {
             old.push_back(OldFile { path, last_index: contents.last().map_or(0, |id| id.index) });
         }
         let purged_on_disk = contents.purged;
-        contents.stand_in(snapshot, damaged)?;
+        contents.replace_damaged_snapshots(snapshot, damaged)?;
         if let (Some(first), Some(purged)) = (contents.entries.front(), contents.purged)
             && first.log_id.index > purged.index + 1
         {
@@ -99,7 +99,7 @@ impl Wal {
             let reason = format!("the log begins with entry {}, but there is no snapshot", first.log_id.index);
             return Err(Error::data(dir, reason));
         }
-        if let Some(number) = not_begun {
+        if let Some(number) = uninitialized {
             std::fs::remove_file(path_of(dir, number))?;
         }
         let committed = contents.committed.as_ref().map(log_id_to_proto);
@@ -145,7 +145,7 @@ impl Wal {
     }
 
     /// Records the commit index, to be written with the next frame.
-    pub(super) fn note_committed(&mut self, committed: Option<pb::LogId>) {
+    pub(super) fn record_committed(&mut self, committed: Option<pb::LogId>) {
         self.pending_committed = committed.or(self.pending_committed);
     }
 

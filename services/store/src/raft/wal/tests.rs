@@ -25,7 +25,7 @@ fn indexes(contents: &Contents) -> Vec<u64> {
 }
 
 #[test]
-fn a_write_cut_off_at_any_byte_is_dropped_and_only_that() {
+fn only_a_torn_write_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.write(&mut frame(1..=3)).unwrap();
@@ -43,7 +43,7 @@ fn a_write_cut_off_at_any_byte_is_dropped_and_only_that() {
 }
 
 #[test]
-fn a_file_cut_off_while_it_began_is_begun_again() {
+fn a_file_with_a_torn_header_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
     let bytes = std::fs::read(path_of(dir.path(), 1)).unwrap();
@@ -58,7 +58,7 @@ fn a_file_cut_off_while_it_began_is_begun_again() {
 
 /// An initialized file with a damaged start holds acknowledged entries, so opening fails and the file remains.
 #[test]
-fn damage_at_the_beginning_of_the_last_file_is_refused_and_nothing_is_removed() {
+fn a_corrupt_start_of_the_last_file_is_rejected_and_nothing_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     let first_frame = FILE_HEAD..wal.size as usize;
@@ -78,24 +78,24 @@ fn damage_at_the_beginning_of_the_last_file_is_refused_and_nothing_is_removed() 
 }
 
 #[test]
-fn what_is_left_of_a_file_that_was_not_begun_stays_until_the_rest_is_known_to_be_sound() {
+fn an_uninitialized_file_is_removed_only_after_validation() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&mut frame(0..=2)).unwrap();
-    let begun = path_of(dir.path(), 3);
+    let partial = path_of(dir.path(), 3);
     for left in [&[][..], &[0; 600], b"trireme-w"] {
-        std::fs::write(&begun, left).unwrap();
+        std::fs::write(&partial, left).unwrap();
         let error = Wal::open(dir.path(), Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 9)), &[]);
         // The only fault is that file 2 is missing, which is not checked for an uninitialized file.
-        assert!(error.is_ok() && !begun.exists());
+        assert!(error.is_ok() && !partial.exists());
     }
-    std::fs::write(&begun, []).unwrap();
+    std::fs::write(&partial, []).unwrap();
     std::fs::write(path_of(dir.path(), 1), b"something else that is long enough to have a head").unwrap();
-    assert!(Wal::open(dir.path(), None, &[]).is_err() && begun.exists());
+    assert!(Wal::open(dir.path(), None, &[]).is_err() && partial.exists());
 }
 
 #[test]
-fn damage_before_sound_writes_is_refused() {
+fn corruption_before_valid_frames_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.write(&mut frame([1])).unwrap();
@@ -130,7 +130,7 @@ fn truncation_and_purge_survive_and_old_files_go() {
 }
 
 #[test]
-fn what_was_purged_before_and_after_a_rotation_is_not_missed() {
+fn purges_around_a_rotation_leave_no_gap() {
     let dir = tempfile::tempdir().unwrap();
     let purge = |index| pb::LogFrame { purged: entry(index).log_id, ..Default::default() };
     let (mut wal, _) = open(dir.path()).unwrap();
@@ -146,7 +146,7 @@ fn what_was_purged_before_and_after_a_rotation_is_not_missed() {
 }
 
 #[test]
-fn entries_that_are_missing_are_refused() {
+fn missing_entries_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.write(&mut pb::LogFrame { purged: entry(3).log_id, ..Default::default() }).unwrap();
@@ -156,7 +156,7 @@ fn entries_that_are_missing_are_refused() {
 }
 
 #[test]
-fn a_last_write_that_is_all_there_but_wrong_is_refused() {
+fn a_complete_but_corrupt_last_frame_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.write(&mut frame([1])).unwrap();
@@ -184,18 +184,18 @@ fn a_last_write_that_is_all_there_but_wrong_is_refused() {
 fn a_log_or_a_snapshot_that_is_lost_is_noticed() {
     let dir = tempfile::tempdir().unwrap();
     let snapshot = |index| Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
-    let refused = |snapshot| Wal::open(dir.path(), snapshot, &[]).err().unwrap().to_string();
+    let open_error = |snapshot| Wal::open(dir.path(), snapshot, &[]).err().unwrap().to_string();
     for _ in 0..2 {
-        assert!(refused(snapshot(7)).contains("the log is missing, but there is a snapshot up to entry 7"));
+        assert!(open_error(snapshot(7)).contains("the log is missing, but there is a snapshot up to entry 7"));
     }
     // The same applies to an emptied file.
     std::fs::write(path_of(dir.path(), 1), []).unwrap();
-    assert!(refused(snapshot(7)).contains("the log is missing"));
+    assert!(open_error(snapshot(7)).contains("the log is missing"));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&mut frame(1..=5)).unwrap();
     wal.write(&mut pb::LogFrame { purged: entry(3).log_id, ..Default::default() }).unwrap();
     for lost in [None, snapshot(2)] {
-        assert!(refused(lost).contains("the log begins after entry 3, but there is no snapshot up to it"));
+        assert!(open_error(lost).contains("the log begins after entry 3, but there is no snapshot up to it"));
     }
     assert!(Wal::open(dir.path(), snapshot(3), &[]).is_ok());
 }
@@ -206,7 +206,7 @@ fn damaged(dir: &Path, last: (u64, u64)) -> Damaged {
 }
 
 #[test]
-fn the_log_stands_in_for_a_damaged_snapshot_that_it_covers() {
+fn the_log_replaces_a_damaged_snapshot_that_it_covers() {
     let dir = tempfile::tempdir().unwrap();
     let snapshot = |index| Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
@@ -229,27 +229,27 @@ fn the_log_stands_in_for_a_damaged_snapshot_that_it_covers() {
     // An entry from another term, or a missing one, does not match the snapshot.
     for last in [(8, 2), (10, 1)] {
         let error = Wal::open(dir.path(), None, &[damaged(dir.path(), last)]).err().unwrap().to_string();
-        assert!(error.contains("cannot be made again from the log: it does not hold entry"), "{error}");
+        assert!(error.contains("cannot be rebuilt from the log: it does not hold entry"), "{error}");
     }
 }
 
 #[test]
-fn a_damaged_snapshot_that_the_log_does_not_reach_is_refused() {
+fn a_damaged_snapshot_beyond_the_log_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let lost = [damaged(dir.path(), (6, 1))];
-    let refused = || Wal::open(dir.path(), None, &lost).err().unwrap().to_string();
-    assert!(refused().contains("the log is missing, but there is a snapshot up to entry 6"));
+    let open_error = || Wal::open(dir.path(), None, &lost).err().unwrap().to_string();
+    assert!(open_error().contains("the log is missing, but there is a snapshot up to entry 6"));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&mut frame(0..=2)).unwrap();
     wal.write(&mut pb::LogFrame { purged: entry(5).log_id, ..Default::default() }).unwrap();
     // A leader's snapshot replaced the local log.
     wal.write(&mut frame(6..=9)).unwrap();
-    let error = refused();
+    let error = open_error();
     assert!(error.contains("it does not reach back to entry 0; restore the data directory"), "{error}");
 }
 
 #[test]
-fn a_log_whose_beginning_is_gone_is_refused() {
+fn a_log_without_its_start_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&mut frame(0..=2)).unwrap();
