@@ -114,7 +114,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let features = node::runtime::features(&status_of(&cri).await);
     let (features_tx, features) = watch::channel(features);
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let (relist_tx, last_look) = watch::channel(None);
+    let (relist_tx, last_relist) = watch::channel(None);
     let services = client.as_ref().map(|client| Informer::<Service>::builder(client).start(&tasks));
     let records = Arc::new(Records::open(&config.root_dir, config.verification.clone())?);
     if let Ok(images) = cri.list_images().await {
@@ -172,7 +172,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     tracing::info!(node = host.config.node_name, port, "serving");
     let server = actix_web::rt::spawn(serving);
     let healthz = actix_web::rt::spawn(server::healthz::serve(host.config.healthz.0, host.config.healthz.1));
-    register(&context, &host, &api, port, runtime, last_look);
+    register(&context, &host, &api, port, runtime, last_relist);
     // There is no default address, since several kubelets may share a machine.
     context.serve_pages("", None).await.map_err(|error| Error::Config(error.to_string()))?;
 
@@ -232,7 +232,7 @@ fn start_volume_manager(
         root: root.clone(),
         local_path_dir: config.local_path_dir.clone(),
         csi,
-        around: machine.surroundings(&[]),
+        downward_values: machine.surroundings(&[]),
         objects: api.objects.clone(),
         events: api.events.clone(),
         // If the queue is full, the worker's own retry finds the volume.
@@ -250,17 +250,17 @@ fn start_pods(
     (changed, mut changes): (mpsc::Sender<pleg::Changed>, mpsc::Receiver<pleg::Changed>),
 ) -> trireme_service::actor::Address<manager::Manager> {
     let config = &host.config;
-    let (pods, births) = manager::start(host.clone(), (client.is_some(), config.manifests.is_some()));
+    let (pods, starts) = manager::start(host.clone(), (client.is_some(), config.manifests.is_some()));
     let spawn = |name: &'static str, task: futures::future::BoxFuture<'static, ()>| {
         context.tasks.spawn_until_shutdown(name, OnPanic::Shutdown, task);
     };
     if let Some(client) = client {
         let follow =
-            sources::api::follow(client, config.node_name.clone(), tasks.clone(), pods.clone(), births.clone());
+            sources::api::follow(client, config.node_name.clone(), tasks.clone(), pods.clone(), starts.clone());
         spawn("pods of the API server", Box::pin(follow));
     }
     if let Some(manifests) = config.manifests.clone() {
-        let follow = sources::file::follow(manifests, config.node_name.clone(), pods.clone(), births);
+        let follow = sources::file::follow(manifests, config.node_name.clone(), pods.clone(), starts);
         spawn("static pods", Box::pin(follow));
     }
     spawn("relist", Box::pin(pleg::relist(host.cri.clone(), changed.clone(), relist_tx)));
@@ -289,7 +289,7 @@ fn register(
     api: &Api,
     port: u16,
     runtime: watch::Receiver<node::runtime::Condition>,
-    last_look: pleg::LastLook,
+    last_relist: pleg::LastRelist,
 ) {
     let ready = context.health.flag("runtime", Scope::Ready);
     let mut watched = runtime.clone();
@@ -297,7 +297,7 @@ fn register(
         loop {
             match watched.borrow_and_update().runtime.clone() {
                 Ok(()) => ready.pass(),
-                Err(why) => ready.fail(why),
+                Err(reason) => ready.fail(reason),
             }
             if watched.changed().await.is_err() {
                 return;
@@ -311,7 +311,7 @@ fn register(
         port,
         cri: host.cri.clone(),
         runtime,
-        last_look,
+        last_look: last_relist,
         pressure: host.pressure.clone(),
         nodes: nodes.clone(),
         events: api.events.clone(),

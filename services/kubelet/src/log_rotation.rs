@@ -56,6 +56,6 @@ pub(crate) fn set_aside(path: &Path) -> Vec<PathBuf> {
     };
     let prefix = format!("{name}.");
     let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
-    let ours = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
-    ours.map(|entry| entry.path()).collect()
+    let rotated = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
+    rotated.map(|entry| entry.path()).collect()
 }

@@ -110,11 +110,11 @@ struct Entry {
 pub struct Manager {
     host: Arc<Host>,
     own: watch::Receiver<Option<Address<Manager>>>,
-    births: watch::Sender<u64>,
+    starts: watch::Sender<u64>,
     entries: HashMap<String, Entry>,
     node: Option<Arc<Node>>,
     mirrors: Mirrors,
-    mirroring: mirror::Keeper,
+    mirroring: mirror::MirrorManager,
     api_ready: bool,
     files_ready: bool,
     /// The runtime is being searched for orphans.
@@ -128,20 +128,24 @@ pub struct Manager {
 }
 
 /// Counts the manager's starts. A restarted manager knows no Pods, so its sources send all of them again.
-pub type Births = watch::Receiver<u64>;
+pub type StartCount = watch::Receiver<u64>;
+
+/// The former name of [`StartCount`].
+#[deprecated(note = "renamed to `StartCount`")]
+pub type Births = StartCount;
 
 /// Starts the manager. `waits_for` specifies which sources exist: (the API server, manifests).
-pub fn start(host: Arc<Host>, waits_for: (bool, bool)) -> (Address<Manager>, Births) {
+pub fn start(host: Arc<Host>, waits_for: (bool, bool)) -> (Address<Manager>, StartCount) {
     let (publish, own) = watch::channel(None);
-    let (births, born) = watch::channel(0);
+    let (starts, starts_rx) = watch::channel(0);
     let make = move || Manager {
         host: host.clone(),
         own: own.clone(),
-        births: births.clone(),
+        starts: starts.clone(),
         entries: HashMap::new(),
         node: None,
         mirrors: Mirrors::new(),
-        mirroring: mirror::Keeper::new(&host.api, &host.config.node_name),
+        mirroring: mirror::MirrorManager::new(&host.api, &host.config.node_name),
         api_ready: !waits_for.0,
         files_ready: !waits_for.1,
         searching: false,
@@ -151,14 +155,14 @@ pub fn start(host: Arc<Host>, waits_for: (bool, bool)) -> (Address<Manager>, Bir
     };
     let address = actor::spawn("pods", make, Limits { mailbox: 1024, ..Limits::default() });
     publish.send_replace(Some(address.clone()));
-    (address, born)
+    (address, starts_rx)
 }
 
 impl Actor for Manager {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.births.send_modify(|count| *count += 1);
+        self.starts.send_modify(|count| *count += 1);
         ctx.run_interval(HOUSEKEEPING, |manager, ctx| manager.housekeeping(ctx));
     }
 }

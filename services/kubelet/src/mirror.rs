@@ -1,6 +1,6 @@
 //! Mirror Pods, which represent static Pods in the API.
 //!
-//! The [`Keeper`] plans at most one request per Pod at a time. A Pod that changes meanwhile is checked again
+//! The [`MirrorManager`] plans at most one request per Pod at a time. A Pod that changes meanwhile is checked again
 //! afterwards.
 
 use crate::api::{Api, Nodes, Pods};
@@ -22,7 +22,7 @@ pub type Mirrors = BTreeMap<Key, Arc<Pod>>;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Creates missing mirror Pods and deletes stale ones.
-pub struct Keeper {
+pub struct MirrorManager {
     api: Option<(Arc<dyn Pods>, Arc<dyn Nodes>)>,
     node: String,
     limit: Duration,
@@ -30,10 +30,14 @@ pub struct Keeper {
     busy: BTreeMap<Key, bool>,
 }
 
+/// The former name of [`MirrorManager`].
+#[deprecated(note = "renamed to `MirrorManager`")]
+pub type Keeper = MirrorManager;
+
 /// The work for one Pod. Failures are logged, and retried by the next check.
 pub type Work = BoxFuture<'static, Key>;
 
-impl Keeper {
+impl MirrorManager {
     /// Without an API server it plans no work.
     pub fn new(api: &Api, node: &str) -> Self {
         Self {
@@ -44,7 +48,7 @@ impl Keeper {
         }
     }
 
-    /// Plans the work. The caller runs each item to completion and passes its key to [`Keeper::done`].
+    /// Plans the work. The caller runs each item to completion and passes its key to [`MirrorManager::done`].
     pub fn look(&mut self, wanted: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
         let Some((pods, nodes)) = self.api.clone() else { return Vec::new() };
         let mut work: Vec<Work> = Vec::new();
@@ -136,7 +140,7 @@ async fn delete(pods: Arc<dyn Pods>, mirror: Arc<Pod>) {
     }
 }
 
-impl std::fmt::Debug for Keeper {
+impl std::fmt::Debug for MirrorManager {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Keeper").field("busy", &self.busy).finish_non_exhaustive()
     }

@@ -11,22 +11,22 @@ use tokio::task::JoinSet;
 
 /// A fake API server that blocks each request until the test releases a response.
 struct Hanging {
-    asked: AtomicUsize,
-    answers: Semaphore,
+    requests: AtomicUsize,
+    responses: Semaphore,
 }
 
 impl Hanging {
     fn new() -> Arc<Self> {
-        Arc::new(Self { asked: AtomicUsize::new(0), answers: Semaphore::new(0) })
+        Arc::new(Self { requests: AtomicUsize::new(0), responses: Semaphore::new(0) })
     }
 
-    fn asked(&self) -> usize {
-        self.asked.load(Ordering::SeqCst)
+    fn requests(&self) -> usize {
+        self.requests.load(Ordering::SeqCst)
     }
 
     async fn wait(&self) {
-        self.asked.fetch_add(1, Ordering::SeqCst);
-        self.answers.acquire().await.unwrap().forget();
+        self.requests.fetch_add(1, Ordering::SeqCst);
+        self.responses.acquire().await.unwrap().forget();
     }
 }
 
@@ -78,8 +78,8 @@ impl Nodes for Hanging {
     }
 }
 
-fn keeper(server: &Arc<Hanging>) -> Keeper {
-    Keeper::new(&Api { pods: Some(server.clone()), nodes: Some(server.clone()), ..Standalone::api() }, "n")
+fn mirror_manager(server: &Arc<Hanging>) -> MirrorManager {
+    MirrorManager::new(&Api { pods: Some(server.clone()), nodes: Some(server.clone()), ..Standalone::api() }, "n")
 }
 
 fn pod(name: &str, annotation: &str, hash: &str) -> Arc<Pod> {
@@ -101,44 +101,44 @@ async fn settle() {
 #[tokio::test]
 async fn each_pod_has_one_request_in_flight() {
     let server = Hanging::new();
-    let mut keeper = keeper(&server);
+    let mut mirror_manager = mirror_manager(&server);
     let wanted = [wanted("missing"), wanted("stale")];
     let stale = pod("stale", view::CONFIG_MIRROR, "old");
     let orphan = pod("orphan", view::CONFIG_MIRROR, "old");
     let mirrors: Mirrors = [(key(&stale), stale), (key(&orphan), orphan)].into();
     let mut running = JoinSet::new();
     for _ in 0..50 {
-        for work in keeper.look(&wanted, &mirrors) {
+        for work in mirror_manager.look(&wanted, &mirrors) {
             running.spawn(work);
         }
         settle().await;
     }
-    assert_eq!((server.asked(), running.len()), (3, 3), "one create and two deletes");
+    assert_eq!((server.requests(), running.len()), (3, 3), "one create and two deletes");
 
     // After one response, only that Pod is checked again.
-    server.answers.add_permits(1);
+    server.responses.add_permits(1);
     let over = running.join_next().await.unwrap().unwrap();
-    assert!(keeper.done(&over), "it was looked at meanwhile");
-    for work in keeper.look(&wanted, &mirrors) {
+    assert!(mirror_manager.done(&over), "it was reconciled in the meantime");
+    for work in mirror_manager.look(&wanted, &mirrors) {
         running.spawn(work);
     }
     settle().await;
-    assert_eq!((server.asked(), running.len()), (4, 3));
+    assert_eq!((server.requests(), running.len()), (4, 3));
 }
 
 #[tokio::test]
 async fn a_hanging_request_times_out() {
     let server = Hanging::new();
-    let mut keeper = Keeper { limit: Duration::from_millis(20), ..keeper(&server) };
-    let first = keeper.look(&[wanted("p")], &Mirrors::new());
+    let mut mirror_manager = MirrorManager { limit: Duration::from_millis(20), ..mirror_manager(&server) };
+    let first = mirror_manager.look(&[wanted("p")], &Mirrors::new());
     assert_eq!(first.len(), 1);
     let over = futures::future::join_all(first).await;
-    assert!(!keeper.done(&over[0]), "nobody looked meanwhile");
-    assert_eq!(keeper.look(&[wanted("p")], &Mirrors::new()).len(), 1);
+    assert!(!mirror_manager.done(&over[0]), "no reconcile in the meantime");
+    assert_eq!(mirror_manager.look(&[wanted("p")], &Mirrors::new()).len(), 1);
 }
 
 #[test]
 fn a_node_without_an_api_server_mirrors_nothing() {
-    let mut keeper = Keeper::new(&Standalone::api(), "n");
-    assert!(keeper.look(&[wanted("p")], &Mirrors::new()).is_empty());
+    let mut mirror_manager = MirrorManager::new(&Standalone::api(), "n");
+    assert!(mirror_manager.look(&[wanted("p")], &Mirrors::new()).is_empty());
 }

@@ -20,10 +20,14 @@ const PERIOD: Duration = Duration::from_secs(1);
 const WITHOUT_EVENTS: Duration = Duration::from_secs(60);
 
 /// The time of the last successful relist.
-pub type LastLook = watch::Receiver<Option<Instant>>;
+pub type LastRelist = watch::Receiver<Option<Instant>>;
+
+/// The former name of [`LastRelist`].
+#[deprecated(note = "renamed to `LastRelist`")]
+pub type LastLook = LastRelist;
 
 /// Relists the runtime periodically.
-pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_look: watch::Sender<Option<Instant>>) {
+pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_relist: watch::Sender<Option<Instant>>) {
     let mut known: Option<HashMap<String, (String, i32)>> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -31,10 +35,10 @@ pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_look: watch::
         ticks.tick().await;
         match snapshot(&cri).await {
             Ok(seen) => {
-                last_look.send_replace(Some(Instant::now()));
-                let news = known.as_ref().map(|known| difference(known, &seen)).unwrap_or_default();
+                last_relist.send_replace(Some(Instant::now()));
+                let changes = known.as_ref().map(|known| difference(known, &seen)).unwrap_or_default();
                 known = Some(seen);
-                if !news.is_empty() && changed.send(news).await.is_err() {
+                if !changes.is_empty() && changed.send(changes).await.is_err() {
                     return;
                 }
             }
@@ -60,15 +64,19 @@ fn difference(before: &HashMap<String, (String, i32)>, now: &HashMap<String, (St
 
 /// A runtime that may have an event stream.
 #[async_trait]
-pub trait Teller: Send + Sync {
+pub trait EventSource: Send + Sync {
     /// Whether the current runtime may support events.
     async fn may_tell(&self) -> Result<bool>;
     /// The events from now on.
     async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>>;
 }
 
+// The name in the first release.
+#[doc(hidden)]
+pub use EventSource as Teller;
+
 #[async_trait]
-impl Teller for Cri {
+impl EventSource for Cri {
     async fn may_tell(&self) -> Result<bool> {
         Ok(self.version().await?.may_tell_events())
     }
@@ -82,7 +90,11 @@ impl Teller for Cri {
 
 /// Follows the runtime's events. A runtime without events is checked again only after an outage, since it may have been
 /// upgraded.
-pub async fn listen(runtime: impl Teller, changed: mpsc::Sender<Changed>, mut condition: watch::Receiver<Condition>) {
+pub async fn listen(
+    runtime: impl EventSource,
+    changed: mpsc::Sender<Changed>,
+    mut condition: watch::Receiver<Condition>,
+) {
     loop {
         if condition.wait_for(|now| now.runtime.is_ok()).await.is_err() {
             return;
@@ -105,9 +117,9 @@ pub async fn listen(runtime: impl Teller, changed: mpsc::Sender<Changed>, mut co
 }
 
 /// Forwards events until the stream ends, which is no error, or the receiver is dropped.
-async fn forward_events(runtime: &impl Teller, changed: &mpsc::Sender<Changed>) -> Result<()> {
+async fn forward_events(runtime: &impl EventSource, changed: &mpsc::Sender<Changed>) -> Result<()> {
     if !runtime.may_tell().await? {
-        let status = Box::new(Status::unimplemented("it is too old for events"));
+        let status = Box::new(Status::unimplemented("the runtime is too old to support events"));
         return Err(Error::Cri { call: "GetContainerEvents", status });
     }
     let mut events = runtime.events().await?;
@@ -142,43 +154,43 @@ mod tests {
     }
 
     /// A runtime without events: it either returns `Unimplemented` or is known to be too old. Records its calls.
-    struct Dumb {
+    struct NoEvents {
         old: bool,
-        asked: mpsc::UnboundedSender<&'static str>,
+        calls: mpsc::UnboundedSender<&'static str>,
     }
 
     #[async_trait]
-    impl Teller for Dumb {
+    impl EventSource for NoEvents {
         async fn may_tell(&self) -> Result<bool> {
-            let _ = self.asked.send("version");
+            let _ = self.calls.send("version");
             Ok(!self.old)
         }
 
         async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>> {
-            let _ = self.asked.send("events");
+            let _ = self.calls.send("events");
             Err(Error::Cri { call: "GetContainerEvents", status: Box::new(Status::unimplemented("unknown method")) })
         }
     }
 
     /// The calls that the runtime receives at startup and after an outage.
-    async fn asked(old: bool, questions: usize) -> Vec<&'static str> {
+    async fn calls(old: bool, count: usize) -> Vec<&'static str> {
         let up = Condition { runtime: Ok(()), network: Ok(()) };
-        let (told, condition) = watch::channel(Condition::default());
+        let (condition_tx, condition) = watch::channel(Condition::default());
         let (changed, _changes) = mpsc::channel(1);
-        let (asked, mut hears) = mpsc::unbounded_channel();
-        let task = tokio::spawn(listen(Dumb { old, asked }, changed, condition));
+        let (calls, mut calls_rx) = mpsc::unbounded_channel();
+        let task = tokio::spawn(listen(NoEvents { old, calls }, changed, condition));
         let mut all = Vec::new();
         let both = async {
-            told.send_replace(up.clone());
-            while all.len() < questions {
-                all.push(hears.recv().await.unwrap());
+            condition_tx.send_replace(up.clone());
+            while all.len() < count {
+                all.push(calls_rx.recv().await.unwrap());
             }
-            while all.len() < 2 * questions {
-                told.send_replace(Condition::default());
+            while all.len() < 2 * count {
+                condition_tx.send_replace(Condition::default());
                 tokio::task::yield_now().await;
-                told.send_replace(up.clone());
+                condition_tx.send_replace(up.clone());
                 tokio::task::yield_now().await;
-                all.extend(hears.try_recv());
+                all.extend(calls_rx.try_recv());
             }
         };
         tokio::time::timeout(Duration::from_secs(20), both).await.unwrap();
@@ -189,7 +201,7 @@ mod tests {
     /// containerd logs an error for each unsupported event request.
     #[tokio::test]
     async fn event_support_is_checked_again_after_an_outage() {
-        assert_eq!(asked(false, 2).await, ["version", "events", "version", "events"]);
-        assert_eq!(asked(true, 1).await, ["version", "version"]);
+        assert_eq!(calls(false, 2).await, ["version", "events", "version", "events"]);
+        assert_eq!(calls(true, 1).await, ["version", "version"]);
     }
 }

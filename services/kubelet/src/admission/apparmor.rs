@@ -76,13 +76,13 @@ mod tests {
     #[test]
     fn a_profile_needs_apparmor_on_the_host() {
         let without = Some("Cannot enforce AppArmor: AppArmor is not enabled on the host".to_owned());
-        for asks in [
+        for spec in [
             pod(Some("RuntimeDefault"), None, None),
             pod(None, Some(("Localhost", Some("k8s-deny"))), None),
             pod(None, None, Some("localhost/k8s-deny")),
         ] {
-            assert_eq!(complaint(&asks, false), without);
-            assert_eq!(complaint(&asks, true), None);
+            assert_eq!(complaint(&spec, false), without);
+            assert_eq!(complaint(&spec, true), None);
         }
         for free in [pod(None, None, None), pod(Some("Unconfined"), None, None), pod(None, None, Some("unconfined"))] {
             assert_eq!(complaint(&free, false), None);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_profile_counts() {
+    fn the_most_specific_profile_applies() {
         let of = |pod: &Pod| profile(pod, &spec(pod).containers[0]).unwrap();
         let all = pod(Some("RuntimeDefault"), Some(("Unconfined", None)), Some("localhost/x"));
         assert_eq!(of(&all).type_, "Unconfined");

@@ -39,15 +39,15 @@ pub struct NodeCapabilities<'a> {
 }
 
 /// Why the Pod cannot run beside `others`, as far as that can be decided without the Node object.
-pub fn verdict(pod: &Pod, others: &[Arc<Pod>], place: NodeCapabilities<'_>) -> Option<Rejection> {
+pub fn verdict(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
     if is_finishing(pod) {
         return None;
     }
-    let rejection = check_confinement(pod, place);
+    let rejection = check_confinement(pod, node);
     if rejection.is_some() || !is_new(pod) {
         return rejection;
     }
-    check_os(pod).or_else(|| check_fit(pod, others, place.allocatable))
+    check_os(pod).or_else(|| check_fit(pod, others, node.allocatable))
 }
 
 /// Whether the Pod has yet to be admitted. One with a start time was admitted before the kubelet restarted.
@@ -63,14 +63,14 @@ fn reject(reason: &str, message: impl Into<String>) -> Option<Rejection> {
     Some((reason.to_owned(), message.into()))
 }
 
-fn check_confinement(pod: &Pod, place: NodeCapabilities<'_>) -> Option<Rejection> {
-    if let Some(message) = place.sysctls.complaint(pod) {
+fn check_confinement(pod: &Pod, node: NodeCapabilities<'_>) -> Option<Rejection> {
+    if let Some(message) = node.sysctls.complaint(pod) {
         return reject("SysctlForbidden", message);
     }
-    if let Some(message) = apparmor::complaint(pod, place.apparmor) {
+    if let Some(message) = apparmor::complaint(pod, node.apparmor) {
         return reject("AppArmor", message);
     }
-    if security::groups_policy(pod) == SupplementalGroupsPolicy::Strict && !place.groups_policy {
+    if security::groups_policy(pod) == SupplementalGroupsPolicy::Strict && !node.groups_policy {
         let message = "SupplementalGroupsPolicy=Strict is not supported in this node";
         return reject("SupplementalGroupsPolicyNotSupported", message);
     }
@@ -112,8 +112,8 @@ fn insufficient(resource: &str, requested: i64, used: i64, capacity: i64) -> Opt
     })
 }
 
-fn predicate_failed(predicate: &str, why: &str) -> Rejection {
-    (predicate.to_owned(), format!("Predicate {predicate} failed: {why}"))
+fn predicate_failed(predicate: &str, detail: &str) -> Rejection {
+    (predicate.to_owned(), format!("Predicate {predicate} failed: {detail}"))
 }
 
 #[cfg(test)]
@@ -171,7 +171,7 @@ mod tests {
         let node =
             NodeCapabilities { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
         let able = NodeCapabilities { apparmor: true, groups_policy: true, ..node };
-        for (context, refusal) in [
+        for (context, rejection) in [
             (
                 serde_json::json!({"sysctls": [{"name": "kernel.msgmax", "value": "1"}]}),
                 ("SysctlForbidden", "forbidden sysctl: \"kernel.msgmax\" not allowlisted"),
@@ -193,8 +193,8 @@ mod tests {
                 pod.metadata.annotations = Some([(view::CONFIG_SOURCE.to_owned(), source.to_owned())].into());
                 pod.spec.as_mut().unwrap().security_context = Some(serde_json::from_value(context.clone()).unwrap());
                 let (reason, message) = verdict(&pod, &[], node).unwrap();
-                assert_eq!((reason.as_str(), message.as_str()), refusal);
-                assert_eq!(verdict(&pod, &[], able).is_none(), refusal.0 != "SysctlForbidden");
+                assert_eq!((reason.as_str(), message.as_str()), rejection);
+                assert_eq!(verdict(&pod, &[], able).is_none(), rejection.0 != "SysctlForbidden");
             }
         }
     }

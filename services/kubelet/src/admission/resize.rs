@@ -85,7 +85,8 @@ mod tests {
     #[test]
     fn a_resize_fits_is_deferred_or_is_infeasible() {
         let node = Allocatable { milli_cpu: 2000, memory: 1 << 30, storage: 0, pods: 10 };
-        let reason = |from, to| admit(&pod(to), &pod(from), &[pod("1").into()], &node).err().map(|why| why.reason);
+        let reason =
+            |from, to| admit(&pod(to), &pod(from), &[pod("1").into()], &node).err().map(|pending| pending.reason);
         assert_eq!(reason("100m", "1"), None);
         assert_eq!(reason("100m", "1001m"), Some("Deferred"));
         assert_eq!(reason("100m", "3"), Some("Infeasible"));

@@ -37,7 +37,7 @@ const NAMESPACED: [(&str, &str); 10] = [
     ("kernel.msgmnb", "IPC"),
     ("kernel.msgmni", "IPC"),
 ];
-const LONGEST: usize = 253;
+const MAX_NAME_LENGTH: usize = 253;
 
 /// The allowed names and prefixes, each with its namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Allowlist {
     fn allow(&mut self, pattern: &str) -> Result<()> {
         if !is_pattern(pattern) {
             return Err(Error::Config(format!(
-                "allowedUnsafeSysctls: sysctl \"{pattern}\" must have at most {LONGEST} characters and be names of lower \
+                "allowedUnsafeSysctls: sysctl \"{pattern}\" must have at most {MAX_NAME_LENGTH} characters and be names of lower \
                  case letters, digits, - and _ between dots, with a * only at its end"
             )));
         }
@@ -85,8 +85,8 @@ impl Allowlist {
             "User" => spec.host_users != Some(false),
             _ => false,
         };
-        let asked = spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten());
-        asked.map(|sysctl| normalized(&sysctl.name)).find_map(|name| {
+        let requested = spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten());
+        requested.map(|sysctl| normalized(&sysctl.name)).find_map(|name| {
             let by_prefix = || self.prefixes.iter().find(|(prefix, _)| name.starts_with(prefix.as_str()));
             match self.names.get(&name).or_else(|| by_prefix().map(|(_, namespace)| namespace)) {
                 None => Some(format!("forbidden sysctl: \"{name}\" not allowlisted")),
@@ -133,7 +133,7 @@ fn is_pattern(pattern: &str) -> bool {
     if name.len() != pattern.len() && parts.last() == Some(&"") {
         parts.pop();
     }
-    pattern.len() <= LONGEST && parts.into_iter().all(is_part)
+    pattern.len() <= MAX_NAME_LENGTH && parts.into_iter().all(is_part)
 }
 
 /// The first two numbers of a kernel's release.

@@ -17,35 +17,35 @@ pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Lookup<K> {
     key: ObjectKey,
-    answer: oneshot::Sender<Informer<K>>,
+    reply: oneshot::Sender<Informer<K>>,
 }
 
 /// Objects of one kind, by name.
 #[derive(Clone)]
 pub(super) struct Followed<K> {
-    asks: mpsc::Sender<Lookup<K>>,
-    what: &'static str,
+    lookups: mpsc::Sender<Lookup<K>>,
+    kind: &'static str,
 }
 
 impl<K: Known> Followed<K> {
-    pub(super) fn start(client: &Client, tasks: &Tasks, what: &'static str) -> Self {
-        let (asks, receiver) = mpsc::channel(64);
+    pub(super) fn start(client: &Client, tasks: &Tasks, kind: &'static str) -> Self {
+        let (lookups, receiver) = mpsc::channel(64);
         let owner = Owner { client: client.clone(), tasks: tasks.clone(), informers: HashMap::new() };
         tasks.spawn("followed objects", owner.run(receiver));
-        Self { asks, what }
+        Self { lookups, kind }
     }
 
     pub(super) async fn get(&self, namespace: &str, name: &str) -> Result<Arc<K>> {
-        let (answer, informer) = oneshot::channel();
-        let ask = Lookup { key: ObjectKey::new(namespace, name), answer };
-        let ended = || Error::Api(format!("{} cache: the kubelet is ending", self.what));
-        self.asks.send(ask).await.map_err(|_| ended())?;
-        let informer = informer.await.map_err(|_| ended())?;
+        let (reply, informer) = oneshot::channel();
+        let lookup = Lookup { key: ObjectKey::new(namespace, name), reply };
+        let stopped = || Error::Api(format!("{} cache: the kubelet is shutting down", self.kind));
+        self.lookups.send(lookup).await.map_err(|_| stopped())?;
+        let informer = informer.await.map_err(|_| stopped())?;
         tokio::time::timeout(SYNC_TIMEOUT, informer.synced()).await.map_err(|_| {
-            Error::Api(format!("failed to sync {} cache: timed out waiting for the condition", self.what))
+            Error::Api(format!("failed to sync {} cache: timed out waiting for the condition", self.kind))
         })?;
         let found = informer.store().find(namespace, name);
-        found.ok_or_else(|| Error::NotFound(format!("{} \"{name}\" not found", self.what)))
+        found.ok_or_else(|| Error::NotFound(format!("{} \"{name}\" not found", self.kind)))
     }
 }
 
@@ -56,14 +56,14 @@ struct Owner<K> {
 }
 
 impl<K: Known> Owner<K> {
-    async fn run(mut self, mut asks: mpsc::Receiver<Lookup<K>>) {
+    async fn run(mut self, mut lookups: mpsc::Receiver<Lookup<K>>) {
         let mut sweep = tokio::time::interval(IDLE / 5);
         loop {
             tokio::select! {
-                ask = asks.recv() => {
-                    let Some(Lookup { key, answer }) = ask else { return };
+                lookup = lookups.recv() => {
+                    let Some(Lookup { key, reply }) = lookup else { return };
                     // The caller may have been cancelled.
-                    let _ = answer.send(self.follow(key));
+                    let _ = reply.send(self.follow(key));
                 }
                 _ = sweep.tick() => self.informers.retain(|_, (_, used)| used.elapsed() < IDLE),
             }

@@ -95,8 +95,8 @@ impl Objects for Live {
         let request = TokenRequest { spec: Some(spec), ..TokenRequest::default() };
         let accounts = self.client.namespaced::<ServiceAccount>(namespace);
         let body = serde_json::to_value(&request).map_err(|error| Error::Api(error.to_string()))?;
-        let answer = accounts.create_subresource(account, "token", &body).await?;
-        serde_json::from_value(answer).map_err(|error| Error::Api(format!("token request: {error}")))
+        let response = accounts.create_subresource(account, "token", &body).await?;
+        serde_json::from_value(response).map_err(|error| Error::Api(format!("token request: {error}")))
     }
 
     async fn claim(&self, namespace: &str, name: &str) -> Result<PersistentVolumeClaim> {
@@ -145,9 +145,9 @@ impl Objects for Live {
             Informer::builder(&self.client).fields(format!("spec.nodeName={}", self.node)).start(&self.tasks)
         });
         let key = ObjectKey::new(namespace, name);
-        let answered = informer.until(&key, |request| request.is_some_and(is_decided));
+        let decided = informer.until(&key, |request| request.is_some_and(is_decided));
         // After the timeout, the request is returned unsigned.
-        let _late = tokio::time::timeout(timeout, answered).await;
+        let _late = tokio::time::timeout(timeout, decided).await;
         let found = informer.store().get(&key);
         found.ok_or_else(|| Error::NotFound(format!("podcertificaterequest \"{name}\" not found")))
     }

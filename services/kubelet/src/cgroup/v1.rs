@@ -67,7 +67,7 @@ impl Mount {
     }
 }
 
-/// A new cpuset is empty, and nothing can run in it: each level gets what the one above has.
+/// A new cpuset is empty and can run nothing, so each level inherits its parent's values.
 fn fill_cpuset(mount: &Path, path: &Path) -> Result<()> {
     let mut above = mount.to_owned();
     for part in path.strip_prefix(mount).unwrap_or(path).components() {

@@ -1,4 +1,4 @@
-//! What kubeadm 1.37 and its packages start a kubelet with.
+//! The flags and configuration file that kubeadm 1.37 and its packages pass to the kubelet.
 
 use super::{Config, Flags};
 use clap::Parser as _;
@@ -59,7 +59,7 @@ volumeStatsAggPeriod: 0s
 "#;
 
 #[test]
-fn kubeadms_flags_and_file_are_accepted() {
+fn kubeadm_flags_and_file_are_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config.yaml");
     std::fs::write(&path, FILE).unwrap();

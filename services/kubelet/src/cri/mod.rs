@@ -42,8 +42,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn of(answer: pb::VersionResponse) -> Self {
-        Self { name: answer.runtime_name, version: answer.runtime_version }
+    fn of(response: pb::VersionResponse) -> Self {
+        Self { name: response.runtime_name, version: response.runtime_version }
     }
 
     /// Whether it may have an event stream. containerd before 1.7 has none, and logs an error for each request.
@@ -58,8 +58,8 @@ impl Identity {
 
 impl Cri {
     /// Like [`Cri::connect`], but waits for a runtime that is still starting. One without CRI v1 is rejected at once.
-    pub async fn wait_for(endpoint: &str, patience: Duration) -> Result<Self> {
-        let deadline = tokio::time::Instant::now() + patience;
+    pub async fn wait_for(endpoint: &str, timeout: Duration) -> Result<Self> {
+        let deadline = tokio::time::Instant::now() + timeout;
         loop {
             match Self::connect(endpoint).await {
                 Err(Error::Runtime { answers: false, reason, .. }) if tokio::time::Instant::now() < deadline => {
@@ -74,21 +74,21 @@ impl Cri {
     /// Connects, and checks that the runtime serves CRI v1.
     pub async fn connect(endpoint: &str) -> Result<Self> {
         let services = Services::new(endpoint)?;
-        let refuse = |reason: String| Error::Runtime { endpoint: endpoint.to_owned(), reason, answers: false };
+        let unavailable = |reason: String| Error::Runtime { endpoint: endpoint.to_owned(), reason, answers: false };
         let version = pb::VersionRequest { version: "0.1.0".into() };
-        let answer = tokio::time::timeout(Duration::from_secs(10), services.runtime().version(version))
+        let response = tokio::time::timeout(Duration::from_secs(10), services.runtime().version(version))
             .await
-            .map_err(|_| refuse("it does not answer".into()))?
+            .map_err(|_| unavailable("no response".into()))?
             .map_err(|status| match status.code() {
                 tonic::Code::Unimplemented => Error::Runtime {
                     endpoint: endpoint.to_owned(),
                     reason: "it does not serve runtime.v1.RuntimeService".into(),
                     answers: true,
                 },
-                _ => refuse(transport::root_cause(&status)),
+                _ => unavailable(transport::root_cause(&status)),
             })?
             .into_inner();
-        Ok(Self { services, identity: Arc::new(Identity::of(answer)) })
+        Ok(Self { services, identity: Arc::new(Identity::of(response)) })
     }
 
     /// A client whose runtime is unavailable.
@@ -114,15 +114,15 @@ impl Cri {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let answer = match tokio::time::timeout(limit, future).await {
-            Ok(answer) => answer.map(Response::into_inner),
-            Err(_) => Err(Status::deadline_exceeded(format!("{call}: no answer within {} s", limit.as_secs()))),
+        let response = match tokio::time::timeout(limit, future).await {
+            Ok(response) => response.map(Response::into_inner),
+            Err(_) => Err(Status::deadline_exceeded(format!("{call}: no response within {} s", limit.as_secs()))),
         };
-        if let Err(status) = &answer {
+        if let Err(status) = &response {
             metrics::counter!("kubelet_runtime_operations_errors_total", "operation_type" => call).increment(1);
             tracing::debug!(call, code = ?status.code(), message = status.message(), "CRI call failed");
         }
-        answer.map_err(|status| Error::Cri { call, status: Box::new(status) })
+        response.map_err(|status| Error::Cri { call, status: Box::new(status) })
     }
 
     /// Like [`Cri::call`], in a span of its own. For calls that change something.
@@ -132,13 +132,13 @@ impl Cri {
     {
         let started = std::time::Instant::now();
         span.attribute(RPC_METHOD, call);
-        let answer = self.call(call, limit, future).instrument(span.clone()).await;
+        let response = self.call(call, limit, future).instrument(span.clone()).await;
         metrics::histogram!("kubelet_runtime_operations_duration_seconds", "operation_type" => call)
             .record(started.elapsed().as_secs_f64());
-        if let Err(error) = &answer {
+        if let Err(error) = &response {
             span.fail(error.to_string());
         }
-        answer
+        response
     }
 
     /// Conditions `RuntimeReady` and `NetworkReady`.
@@ -149,8 +149,8 @@ impl Cri {
 
     /// The runtime's cgroup driver, if it reports one (containerd 2, CRI-O 1.28).
     pub async fn cgroup_driver(&self) -> Option<pb::CgroupDriver> {
-        let answer = self.services.runtime().runtime_config(pb::RuntimeConfigRequest {}).await.ok()?.into_inner();
-        Some(answer.linux?.cgroup_driver())
+        let response = self.services.runtime().runtime_config(pb::RuntimeConfigRequest {}).await.ok()?.into_inner();
+        Some(response.linux?.cgroup_driver())
     }
 
     /// Starts a sandbox and returns its ID.
@@ -192,7 +192,7 @@ impl Cri {
         let request = pb::PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().pod_sandbox_status(request).await };
         match self.call("PodSandboxStatus", CALL, call).await {
-            Ok(answer) => Ok(answer.status),
+            Ok(response) => Ok(response.status),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
@@ -213,7 +213,7 @@ impl Cri {
         let request = pb::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().container_status(request).await };
         match self.call("ContainerStatus", CALL, call).await {
-            Ok(answer) => Ok(answer.status),
+            Ok(response) => Ok(response.status),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }

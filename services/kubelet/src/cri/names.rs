@@ -82,7 +82,7 @@ pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u3
     all
 }
 
-/// What is read back from a container's annotations.
+/// The values that are read back from a container's annotations.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Annotated {
     /// The hash of the spec that the container was created from.
@@ -95,7 +95,7 @@ pub struct Annotated {
     pub termination_message_policy: String,
     /// The Pod's grace period.
     pub termination_grace_seconds: Option<i64>,
-    /// The grace period asked for when the Pod was deleted.
+    /// The grace period requested when the Pod was deleted.
     pub deletion_grace_seconds: Option<i64>,
     /// To be run before the container is stopped.
     pub pre_stop: Option<LifecycleHandler>,

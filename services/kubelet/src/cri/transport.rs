@@ -51,7 +51,7 @@ fn socket_path(endpoint: &str) -> Result<PathBuf> {
     if path.starts_with('/') {
         return Ok(PathBuf::from(path));
     }
-    let reason = "an endpoint is unix:// and the absolute path of a socket".to_owned();
+    let reason = "the endpoint must be unix:// followed by an absolute socket path".to_owned();
     Err(Error::Runtime { endpoint: endpoint.to_owned(), reason, answers: true })
 }
 

@@ -18,7 +18,7 @@ use trireme_service::backoff::exponential;
 
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-const LONGEST_RETRY: Duration = Duration::from_secs(120);
+const MAX_RETRY: Duration = Duration::from_secs(120);
 
 /// The drivers that can be called.
 #[derive(Debug, Default)]
@@ -96,7 +96,7 @@ impl Registry {
             }
             Err(error) => {
                 tracing::warn!(%error, socket = %path.display(), "failed to register plugin");
-                let backoff = exponential(SCAN_PERIOD, LONGEST_RETRY, socket.failures);
+                let backoff = exponential(SCAN_PERIOD, MAX_RETRY, socket.failures);
                 socket.failures += 1;
                 State::Due(Instant::now() + backoff)
             }

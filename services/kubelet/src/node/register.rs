@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::cri::Cri;
 use crate::error::{Error, Result};
 use crate::host::Machine;
-use crate::pleg::LastLook;
+use crate::pleg::LastRelist;
 use crate::pressure::Pressure;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -34,7 +34,7 @@ pub struct Registration {
     /// The runtime's health.
     pub runtime: watch::Receiver<Condition>,
     /// When the runtime's Pods were last listed.
-    pub last_look: LastLook,
+    pub last_look: LastRelist,
     /// Published by the eviction manager.
     pub pressure: watch::Receiver<Pressure>,
     /// The API.
@@ -144,7 +144,7 @@ impl Registration {
         if let Some((written, at)) = last
             && at.elapsed() < self.config.status_report_period
             && without_heartbeats(written) == without_heartbeats(status)
-            && status.conditions.iter().flatten().all(|ours| known.iter().any(|theirs| is_same(ours, theirs)))
+            && status.conditions.iter().flatten().all(|local| known.iter().any(|stored| is_same(local, stored)))
         {
             return Ok(false);
         }
@@ -220,9 +220,9 @@ impl Registration {
 }
 
 /// Whether two conditions differ only in their timestamps.
-fn is_same(ours: &NodeCondition, theirs: &NodeCondition) -> bool {
+fn is_same(local: &NodeCondition, stored: &NodeCondition) -> bool {
     let fields = |of: &NodeCondition| (of.type_.clone(), of.status.clone(), of.reason.clone(), of.message.clone());
-    fields(ours) == fields(theirs)
+    fields(local) == fields(stored)
 }
 
 fn without_heartbeats(status: &NodeStatus) -> NodeStatus {

@@ -109,7 +109,7 @@ impl Fixture {
     }
 
     /// The next updates write nothing.
-    async fn stays_quiet(&mut self) {
+    async fn assert_no_writes(&mut self) {
         for _ in 0..4 {
             assert_eq!(self.next().await, Request::Read);
         }
@@ -141,7 +141,7 @@ async fn a_restart_is_no_transition() {
     assert_eq!(of(&all, "MemoryPressure")["lastTransitionTime"], BEFORE, "it did not change");
     assert_eq!(of(&all, "Ready")["status"], "True");
     assert_ne!(of(&all, "Ready")["lastTransitionTime"], BEFORE, "it did");
-    fixture.stays_quiet().await;
+    fixture.assert_no_writes().await;
 }
 
 /// The node lifecycle controller overwrites the conditions of a kubelet that has missed its heartbeats.
@@ -149,7 +149,7 @@ async fn a_restart_is_no_transition() {
 async fn conditions_overwritten_by_others_are_corrected() {
     let mut fixture = Fixture::new(&[]);
     fixture.written().await;
-    fixture.stays_quiet().await;
+    fixture.assert_no_writes().await;
     let given_up = |mut condition: Value| {
         condition["status"] = json!("Unknown");
         condition["reason"] = json!("NodeStatusUnknown");
@@ -164,7 +164,7 @@ async fn conditions_overwritten_by_others_are_corrected() {
         let all = fixture.written().await;
         assert!(of(&all, which)["status"] != "Unknown" && of(&all, which)["lastTransitionTime"] != BEFORE, "{all:?}");
         assert!(of(&all, which)["reason"].as_str().unwrap().starts_with("Kubelet"), "{all:?}");
-        fixture.stays_quiet().await;
+        fixture.assert_no_writes().await;
     }
 }
 
@@ -172,7 +172,7 @@ async fn conditions_overwritten_by_others_are_corrected() {
 async fn transitions_are_recorded_as_events() {
     let mut fixture = Fixture::new(&[]);
     fixture.written().await;
-    fixture.stays_quiet().await;
+    fixture.assert_no_writes().await;
     assert_eq!(fixture.recorded.0.lock()[0], ("Starting", "Starting kubelet.".to_owned()));
     let sufficient = ["NodeHasSufficientMemory", "NodeHasNoDiskPressure", "NodeHasSufficientPID"];
     assert_eq!(fixture.recorded.0.lock()[1].1, "Node n status is now: NodeHasSufficientMemory");
@@ -181,6 +181,6 @@ async fn transitions_are_recorded_as_events() {
         condition["status"] = json!("Unknown");
     }
     fixture.written().await;
-    fixture.stays_quiet().await;
+    fixture.assert_no_writes().await;
     assert_eq!(fixture.events(), ["NodeReady"]);
 }

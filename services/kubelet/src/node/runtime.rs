@@ -82,7 +82,7 @@ fn read(status: &pb::RuntimeStatus) -> Condition {
         None => Err(format!("{name}=false reason: message:")),
     };
     Condition {
-        runtime: find("RuntimeReady").map_err(|why| format!("container runtime not ready: {why}")),
-        network: find("NetworkReady").map_err(|why| format!("container runtime network not ready: {why}")),
+        runtime: find("RuntimeReady").map_err(|reason| format!("container runtime not ready: {reason}")),
+        network: find("NetworkReady").map_err(|reason| format!("container runtime network not ready: {reason}")),
     }
 }

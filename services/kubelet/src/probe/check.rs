@@ -87,10 +87,10 @@ pub(crate) fn port(port: &IntOrString, container: &Container) -> Result<u16, Err
 
 async fn exec(cri: &Cri, id: &str, command: &[String], timeout: Duration) -> Result<(), Failure> {
     match cri.exec_sync(id, command, timeout).await {
-        Ok(answer) if answer.exit_code == 0 => Ok(()),
-        Ok(answer) => {
-            let mut output = String::from_utf8_lossy(&answer.stdout).into_owned();
-            output.push_str(&String::from_utf8_lossy(&answer.stderr));
+        Ok(response) if response.exit_code == 0 => Ok(()),
+        Ok(response) => {
+            let mut output = String::from_utf8_lossy(&response.stdout).into_owned();
+            output.push_str(&String::from_utf8_lossy(&response.stderr));
             Err(Failure::Failed(output.chars().take(10 << 10).collect()))
         }
         Err(Error::Cri { status, .. }) if status.code() == tonic::Code::DeadlineExceeded => {
@@ -124,7 +124,7 @@ async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result
     use tonic_health::pb::health_check_response::ServingStatus;
     use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let ask = async {
+    let call = async {
         let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Failure::Errored(error.to_string()))?;
         let channel = endpoint
@@ -132,7 +132,7 @@ async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result
             .await
             .map_err(|error| Failure::Failed(format!("error: health rpc probe failed: connection error: {error}")))?;
         let request = HealthCheckRequest { service: service.to_owned() };
-        let answer = HealthClient::new(channel).check(request).await.map_err(|status| {
+        let response = HealthClient::new(channel).check(request).await.map_err(|status| {
             Failure::Failed(match status.code() {
                 tonic::Code::Unimplemented => {
                     format!(
@@ -143,7 +143,7 @@ async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result
                 _ => format!("error: health rpc probe failed: {status}"),
             })
         })?;
-        match answer.into_inner().status() {
+        match response.into_inner().status() {
             ServingStatus::Serving => Ok(()),
             other => Err(Failure::Failed(format!("service unhealthy (responded with \"{}\")", other.as_str_name()))),
         }
@@ -153,5 +153,5 @@ async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result
             "timeout: failed to connect service \"{address}\" within {timeout:?}: context deadline exceeded"
         ))
     };
-    tokio::time::timeout(timeout, ask).await.unwrap_or_else(|_| Err(late()))
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| Err(late()))
 }

@@ -127,12 +127,12 @@ where
         request = request.header(name, value);
     }
     let request = request.header("Connection", "close").body(Empty::<bytes::Bytes>::new());
-    let answer = sender.send_request(request.map_err(|error| error.to_string())?).await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    let status = answer.status().as_u16();
-    let location = answer.headers().get("location").and_then(|value| value.to_str().ok()).map(str::to_owned);
+    let response = sender.send_request(request.map_err(|error| error.to_string())?).await;
+    let response = response.map_err(|error| error.to_string())?;
+    let status = response.status().as_u16();
+    let location = response.headers().get("location").and_then(|value| value.to_str().ok()).map(str::to_owned);
     // Read a few KiB of the body, so that the container does not see a short response cut off.
-    let body = Limited::new(answer.into_body(), MAX_BODY).collect().await.map(|body| body.to_bytes());
+    let body = Limited::new(response.into_body(), MAX_BODY).collect().await.map(|body| body.to_bytes());
     connection.abort();
     Ok(Response { status, location, body: body.unwrap_or_default() })
 }
@@ -142,15 +142,15 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    async fn serve(answers: &'static [&'static str]) -> u16 {
+    async fn serve(responses: &'static [&'static str]) -> u16 {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         tokio::spawn(async move {
-            for answer in answers {
+            for response in responses {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut head = [0; 1024];
                 let _ = stream.read(&mut head).await.unwrap();
-                stream.write_all(answer.as_bytes()).await.unwrap();
+                stream.write_all(response.as_bytes()).await.unwrap();
             }
         });
         port

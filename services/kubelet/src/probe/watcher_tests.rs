@@ -12,9 +12,9 @@ impl Prober for Script {
 }
 
 #[derive(Default)]
-struct Told(Mutex<Vec<String>>);
+struct RecordedEvents(Mutex<Vec<String>>);
 
-impl Events for Told {
+impl Events for RecordedEvents {
     fn pod(&self, _: &Pod, container: Option<&str>, warning: bool, reason: &'static str, message: String) {
         assert_eq!((container, warning, reason), (Some("c"), true, "Unhealthy"));
         self.0.lock().unwrap().push(message);
@@ -25,16 +25,16 @@ impl Events for Told {
 
 /// The reported results and events for a script of attempts: `+` is a success, `-` a failure and `?` an error.
 async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>, Vec<String>) {
-    let answers: Vec<_> = script
+    let results: Vec<_> = script
         .chars()
-        .map(|answer| match answer {
+        .map(|result| match result {
             '+' => Ok(()),
             '-' => Err(Failure::Failed("no".into())),
-            _ => Err(Failure::Errored("the runtime is away".into())),
+            _ => Err(Failure::Errored("the runtime is unavailable".into())),
         })
         .collect();
-    let script = Arc::new(Mutex::new(answers.into_iter()));
-    let told = Arc::new(Told::default());
+    let script = Arc::new(Mutex::new(results.into_iter()));
+    let recorded = Arc::new(RecordedEvents::default());
     let reported = Arc::new(Mutex::new(Vec::new()));
     let sink = reported.clone();
     let watcher = Watcher {
@@ -45,7 +45,7 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
         probe: Probe { failure_threshold: Some(failure_threshold), success_threshold: Some(1), ..Probe::default() },
         started_at: 0,
         prober: Box::new(Script(script.clone())),
-        events: told.clone(),
+        events: recorded.clone(),
         report: Arc::new(move |outcome: Outcome| sink.lock().unwrap().push(outcome.success)),
         observer: None,
     };
@@ -56,18 +56,19 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
         }
     }
     let reported = reported.lock().unwrap().clone();
-    let told = told.0.lock().unwrap().clone();
-    (reported, told)
+    let recorded = recorded.0.lock().unwrap().clone();
+    (reported, recorded)
 }
 
 #[tokio::test]
 async fn a_probe_that_could_not_run_has_no_result() {
     for kind in [Kind::Liveness, Kind::Readiness, Kind::Startup] {
         // Each period makes three attempts, and none of the five periods has a result.
-        let (reported, told) = watched(kind, 1, &"???".repeat(5)).await;
+        let (reported, recorded) = watched(kind, 1, &"???".repeat(5)).await;
         assert!(reported.is_empty(), "{kind:?}");
-        let unknown = format!("{} probe errored and resulted in unknown state: the runtime is away", kind.title());
-        assert_eq!(told, vec![unknown; 5]);
+        let unknown =
+            format!("{} probe errored and resulted in unknown state: the runtime is unavailable", kind.title());
+        assert_eq!(recorded, vec![unknown; 5]);
     }
 }
 
@@ -83,9 +84,9 @@ async fn an_error_keeps_the_previous_result() {
 }
 
 #[tokio::test]
-async fn an_attempt_that_could_not_run_is_made_again_at_once() {
-    let (reported, told) = watched(Kind::Liveness, 1, "??-").await;
-    assert_eq!((reported, told), (vec![false], vec!["Liveness probe failed: no".to_owned()]));
+async fn an_attempt_that_could_not_run_is_retried_immediately() {
+    let (reported, recorded) = watched(Kind::Liveness, 1, "??-").await;
+    assert_eq!((reported, recorded), (vec![false], vec!["Liveness probe failed: no".to_owned()]));
 }
 
 #[tokio::test]
@@ -97,6 +98,6 @@ async fn a_runtime_outage_is_not_a_probe_failure() {
         ip: "127.0.0.1".into(),
         cri: Cri::absent(),
     };
-    let answer = prober.attempt(Duration::from_secs(1)).await;
-    assert!(matches!(answer, Err(Failure::Errored(_))), "{answer:?}");
+    let result = prober.attempt(Duration::from_secs(1)).await;
+    assert!(matches!(result, Err(Failure::Errored(_))), "{result:?}");
 }

@@ -11,18 +11,18 @@ use trireme_service::access::{Access, Caller, Lives, Reviews, Wish, bearer};
 use trireme_service::tls::Peer;
 
 /// Upstream's default cache lifetimes.
-const LIVES: Lives =
+const CACHE_TTLS: Lives =
     Lives { token: Duration::from_secs(120), allowed: Duration::from_secs(300), denied: Duration::from_secs(30) };
 
 /// Why a request is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Denial {
     Unauthenticated,
     Forbidden(String),
     Unknown(String),
 }
 
-impl Refusal {
+impl Denial {
     pub(super) fn code(&self) -> StatusCode {
         match self {
             Self::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -32,7 +32,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unauthenticated => f.write_str("Unauthorized"),
@@ -43,13 +43,13 @@ impl fmt::Display for Refusal {
 
 /// Delegates authentication and authorization to the API server.
 #[derive(Clone)]
-pub(super) struct Gate {
+pub(super) struct Authorizer {
     node: String,
     access: Access,
 }
 
 /// Stores the TLS client's identity with its connection. The handshake has verified the certificate.
-pub(super) fn note_peer(connection: &TlsStream<TcpStream>, data: &mut actix_web::dev::Extensions) {
+pub(super) fn store_peer_identity(connection: &TlsStream<TcpStream>, data: &mut actix_web::dev::Extensions) {
     let chain = connection.get_ref().1.peer_certificates().unwrap_or_default();
     let peer = chain.first().and_then(|certificate| Peer::from_certificate(certificate).ok());
     if let Some(caller) = peer.as_ref().and_then(Caller::of) {
@@ -57,13 +57,13 @@ pub(super) fn note_peer(connection: &TlsStream<TcpStream>, data: &mut actix_web:
     }
 }
 
-impl Gate {
+impl Authorizer {
     pub(super) fn new(node: &str, reviews: Option<Arc<dyn Reviews>>) -> Self {
-        Self { node: node.to_owned(), access: Access::new(reviews.clone(), reviews, LIVES) }
+        Self { node: node.to_owned(), access: Access::new(reviews.clone(), reviews, CACHE_TTLS) }
     }
 
     /// Authenticates and authorizes a request.
-    pub(super) async fn check(&self, request: &HttpRequest) -> Result<(), Refusal> {
+    pub(super) async fn check(&self, request: &HttpRequest) -> Result<(), Denial> {
         let caller = self.authenticate(request).await?;
         let verb = verb(request.method());
         let any_of = subresources(request.path());
@@ -73,29 +73,29 @@ impl Gate {
             }
         }
         let (name, any_of) = (caller.name, any_of.join(" "));
-        Err(Refusal::Forbidden(format!(
+        Err(Denial::Forbidden(format!(
             "Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)=[{any_of}])\n"
         )))
     }
 
-    async fn authenticate(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
+    async fn authenticate(&self, request: &HttpRequest) -> Result<Caller, Denial> {
         if let Some(caller) = request.conn_data::<Caller>() {
             return Ok(caller.clone());
         }
         let header = request.headers().get("authorization").and_then(|value| value.to_str().ok());
-        let token = header.and_then(bearer).ok_or(Refusal::Unauthenticated)?;
+        let token = header.and_then(bearer).ok_or(Denial::Unauthenticated)?;
         // An unauthenticated client is not given the reason.
         let known = self.access.caller(token).await;
         let known = known.inspect_err(|error| tracing::debug!(%error, "failed to authenticate bearer token"));
-        known.ok().flatten().ok_or(Refusal::Unauthenticated)
+        known.ok().flatten().ok_or(Denial::Unauthenticated)
     }
 
-    async fn authorize(&self, caller: &Caller, verb: &'static str, subresource: &'static str) -> Result<bool, Refusal> {
-        let wish = Wish::Node { verb, node: self.node.clone(), subresource };
-        self.access.allows(caller, &wish).await.map_err(|error| {
+    async fn authorize(&self, caller: &Caller, verb: &'static str, subresource: &'static str) -> Result<bool, Denial> {
+        let attributes = Wish::Node { verb, node: self.node.clone(), subresource };
+        self.access.allows(caller, &attributes).await.map_err(|error| {
             let name = &caller.name;
             tracing::info!(%error, user = name, verb, subresource, "failed to authorize request");
-            Refusal::Unknown(format!(
+            Denial::Unknown(format!(
                 "Authorization error (user={name}, verb={verb}, resource=nodes, subresource={subresource})"
             ))
         })
@@ -131,29 +131,29 @@ mod tests {
     use trireme_service::access::Answer;
 
     /// An API server that is unavailable.
-    struct Away;
+    struct Unavailable;
 
-    impl Reviews for Away {
+    impl Reviews for Unavailable {
         fn caller<'a>(&'a self, _token: &'a str) -> Answer<'a, Option<Caller>> {
-            Box::pin(async { Err("10.0.0.1:6443 is away".to_owned()) })
+            Box::pin(async { Err("10.0.0.1:6443 is unavailable".to_owned()) })
         }
 
         fn allows<'a>(&'a self, _caller: &'a Caller, _wish: &'a Wish) -> Answer<'a, bool> {
-            Box::pin(async { Err("10.0.0.1:6443 is away".to_owned()) })
+            Box::pin(async { Err("10.0.0.1:6443 is unavailable".to_owned()) })
         }
     }
 
     /// As upstream's `InstallAuthFilter`.
     #[tokio::test]
     async fn an_unauthenticated_client_gets_no_details() {
-        let gate = Gate::new("n1", Some(Arc::new(Away)));
+        let authorizer = Authorizer::new("n1", Some(Arc::new(Unavailable)));
         let request = actix_web::test::TestRequest::with_uri("/pods");
         let request = request.insert_header(("authorization", "Bearer x")).to_http_request();
-        assert_eq!(gate.check(&request).await, Err(Refusal::Unauthenticated));
+        assert_eq!(authorizer.check(&request).await, Err(Denial::Unauthenticated));
     }
 
     #[test]
-    fn what_a_path_needs() {
+    fn paths_map_to_verbs_and_subresources() {
         assert_eq!(subresources("/exec/a/b/c"), ["proxy"]);
         assert_eq!(subresources("/stats/summary"), ["stats"]);
         assert_eq!(subresources("/metrics/resource"), ["metrics"]);

@@ -93,24 +93,24 @@ async fn open(streams: &mut Streams, channels: Channels) -> std::io::Result<Hash
 
 /// Copies in both directions, and returns the final message for the error channel.
 async fn carry(client: &mut Client, frames: Frames, mut streams: Streams, opened: HashMap<u8, u32>) -> String {
-    let (pings, asked) = mpsc::channel(8);
+    let (pings, pings_rx) = mpsc::channel(8);
     let mut session = client.session.clone();
-    let up = up(&mut client.messages, session.clone(), client.codec, &mut streams, &opened, asked);
+    let up = up(&mut client.messages, session.clone(), client.codec, &mut streams, &opened, pings_rx);
     let down = down(frames, &mut session, client.codec, &opened, pings);
-    let ended = tokio::select! {
-        () = up => Ended::Gone,
-        ended = down => ended,
+    let end = tokio::select! {
+        () = up => SessionEnd::Gone,
+        end = down => end,
     };
     streams.close().await;
-    match ended {
-        Ended::Gone => String::new(),
-        Ended::Exited(status) => client.version.exited(&status),
-        Ended::Broken(why) => client.version.failed(&format!("error reading from error stream: {why}")),
+    match end {
+        SessionEnd::Gone => String::new(),
+        SessionEnd::Exited(status) => client.version.exited(&status),
+        SessionEnd::Broken(reason) => client.version.failed(&format!("error reading from error stream: {reason}")),
     }
 }
 
 /// How the session ended.
-enum Ended {
+enum SessionEnd {
     /// The client disconnected.
     Gone,
     /// The command exited, and the runtime sent this `Status`.
@@ -171,7 +171,7 @@ async fn down(
     codec: Codec,
     opened: &HashMap<u8, u32>,
     pings: mpsc::Sender<u32>,
-) -> Ended {
+) -> SessionEnd {
     let by_stream: HashMap<u32, u8> = opened.iter().map(|(channel, stream)| (*stream, *channel)).collect();
     let mut awaited: Vec<u8> =
         opened.keys().copied().filter(|channel| matches!(*channel, STDOUT | STDERR | ERROR)).collect();
@@ -186,18 +186,18 @@ async fn down(
                 continue;
             }
             Ok(Some(Frame::Other)) => continue,
-            Ok(Some(Frame::GoAway) | None) => return Ended::Broken("EOF".into()),
-            Err(error) => return Ended::Broken(error.to_string()),
+            Ok(Some(Frame::GoAway) | None) => return SessionEnd::Broken("EOF".into()),
+            Err(error) => return SessionEnd::Broken(error.to_string()),
         };
         let Some(channel) = by_stream.get(&stream).copied() else { continue };
         if channel == ERROR {
             status.extend_from_slice(&data[..data.len().min(MAX_STATUS - status.len())]);
         } else if !data.is_empty() && !codec.send(session, channel, &data).await {
-            return Ended::Gone;
+            return SessionEnd::Gone;
         }
         if fin {
             awaited.retain(|known| *known != channel);
         }
     }
-    Ended::Exited(status)
+    SessionEnd::Exited(status)
 }

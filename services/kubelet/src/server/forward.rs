@@ -62,9 +62,9 @@ pub(super) async fn channels(
     let outcome: std::io::Result<()> = async {
         let by_channel = open(&mut session, codec, &mut streams, &ports).await?;
         let by_stream = by_channel.iter().map(|(channel, stream)| (*stream, *channel)).collect();
-        let (pings, asked) = mpsc::channel(8);
+        let (pings, pings_rx) = mpsc::channel(8);
         tokio::select! {
-            up = up(messages, session.clone(), codec, &mut streams, &by_channel, asked) => up,
+            up = up(messages, session.clone(), codec, &mut streams, &by_channel, pings_rx) => up,
             down = down(frames, session.clone(), codec, by_stream, pings) => down,
         }
     }

@@ -17,7 +17,7 @@ pub async fn serve(address: IpAddr, port: u16) {
         return;
     }
     let address = SocketAddr::from((address, port));
-    let mut told = false;
+    let mut logged = false;
     loop {
         let server = HttpServer::new(|| {
             let ok = || async { text(200, "ok") };
@@ -30,7 +30,7 @@ pub async fn serve(address: IpAddr, port: u16) {
                     tracing::warn!(%address, %error, "healthz server stopped");
                 }
             }
-            Err(error) if !std::mem::replace(&mut told, true) => {
+            Err(error) if !std::mem::replace(&mut logged, true) => {
                 tracing::warn!(%address, %error, "failed to bind the healthz listener; see --healthz-port");
             }
             Err(_) => {}

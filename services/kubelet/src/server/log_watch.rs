@@ -77,12 +77,12 @@ mod tests {
         let mut file = std::fs::File::create(&path).unwrap();
         let mut watch = Watch::new(&path);
         let start = Instant::now();
-        let mut asked = 0;
+        let mut checks = 0;
         while start.elapsed() < Duration::from_secs(2) {
             assert_eq!(watch.wait().await, Woken::CheckState);
-            asked += 1;
+            checks += 1;
         }
-        assert!((2..=5).contains(&asked), "{asked} times in two seconds");
+        assert!((2..=5).contains(&checks), "{checks} times in two seconds");
         file.write_all(b"x").unwrap();
         assert_eq!(watch.wait().await, Woken::Changed);
         let start = Instant::now();

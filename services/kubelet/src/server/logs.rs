@@ -315,7 +315,7 @@ fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
         file.read_exact(&mut block)?;
         for (index, byte) in block.iter().enumerate().rev() {
             let position = from + index as u64;
-            // The newline at the very end ends the last line; it begins none.
+            // A trailing newline terminates the last line and does not start a new one.
             if *byte == b'\n' && position + 1 < end {
                 if wanted <= 1 {
                     return Ok(if wanted == 0 { end } else { position + 1 });

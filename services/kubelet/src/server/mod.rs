@@ -25,7 +25,7 @@ use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::manager::{Manager, Query};
 use crate::pod::view;
-use access::Gate;
+use access::Authorizer;
 use actix_web::dev::ServerHandle;
 use actix_web::http::header::ContentType;
 use actix_web::{App, HttpRequest, HttpResponse, web};
@@ -53,7 +53,7 @@ const SETTINGS: Settings = Settings {
 pub struct State {
     host: Arc<Host>,
     manager: Address<Manager>,
-    gate: Gate,
+    authorizer: Authorizer,
     health: Health,
 }
 
@@ -79,29 +79,29 @@ pub fn serve(
     listener: TcpListener,
 ) -> Result<(ServerHandle, impl Future<Output = std::io::Result<()>> + use<>)> {
     let identity = identity(&host.config)?;
-    let wrong = |error: trireme_service::Error| Error::Config(error.to_string());
+    let invalid = |error: trireme_service::Error| Error::Config(error.to_string());
     let clients = match &host.config.client_ca {
-        Some(file) => ClientAuth::Optional(Authorities::from_file(file).map_err(wrong)?),
+        Some(file) => ClientAuth::Optional(Authorities::from_file(file).map_err(invalid)?),
         None => ClientAuth::None,
     };
-    let tls = tls::server_config(&identity, &clients, tls::ALPN_HTTP).map_err(wrong)?;
-    let gate = Gate::new(&host.config.node_name, host.api.reviews.clone());
-    let state = State { host, manager, gate, health };
-    let server = trireme_https::serve(listener, &tls, SETTINGS, access::note_peer, move || {
+    let tls = tls::server_config(&identity, &clients, tls::ALPN_HTTP).map_err(invalid)?;
+    let authorizer = Authorizer::new(&host.config.node_name, host.api.reviews.clone());
+    let state = State { host, manager, authorizer, health };
+    let server = trireme_https::serve(listener, &tls, SETTINGS, access::store_peer_identity, move || {
         App::new()
             .app_data(web::Data::new(state.clone()))
             .default_service(web::to(unknown))
-            .route("/healthz", web::get().to(page))
-            .route("/healthz/{check}", web::get().to(page))
+            .route("/healthz", web::get().to(health_endpoint))
+            .route("/healthz/{check}", web::get().to(health_endpoint))
             .route("/pods", web::get().to(pods))
             .route("/pods/", web::get().to(pods))
             .route("/runningpods", web::get().to(running_pods))
             .route("/runningpods/", web::get().to(running_pods))
             .route("/metrics", web::get().to(metrics))
             .route("/metrics/{name}", web::get().to(named_metrics))
-            .route("/debug/spans", web::get().to(page))
-            .route("/livez", web::get().to(page))
-            .route("/readyz", web::get().to(page))
+            .route("/debug/spans", web::get().to(health_endpoint))
+            .route("/livez", web::get().to(health_endpoint))
+            .route("/readyz", web::get().to(health_endpoint))
             .route("/stats/summary", web::get().to(stats))
             .route("/containerLogs/{namespace}/{pod}/{container}", web::get().to(container_logs))
             .route("/exec/{namespace}/{pod}/{container}", web::route().to(exec))
@@ -118,19 +118,19 @@ pub fn serve(
 
 /// The serving certificate. A self-signed one provides encryption only.
 fn identity(config: &Config) -> Result<Identity> {
-    let wrong = |error: trireme_service::Error| Error::Config(error.to_string());
+    let invalid = |error: trireme_service::Error| Error::Config(error.to_string());
     if let Some((cert, key)) = &config.tls {
-        return Identity::from_files(cert, key).map_err(wrong);
+        return Identity::from_files(cert, key).map_err(invalid);
     }
-    Identity::self_signed(&[config.node_name.as_str()]).map_err(wrong)
+    Identity::self_signed(&[config.node_name.as_str()]).map_err(invalid)
 }
 
 type Data = web::Data<State>;
 
 /// Checks access, and returns the error response if it is denied.
 async fn admit(state: &State, request: &HttpRequest) -> std::result::Result<(), HttpResponse> {
-    state.gate.check(request).await.map_err(|refusal| {
-        HttpResponse::build(refusal.code()).content_type(ContentType::plaintext()).body(refusal.to_string())
+    state.authorizer.check(request).await.map_err(|denial| {
+        HttpResponse::build(denial.code()).content_type(ContentType::plaintext()).body(denial.to_string())
     })?;
     let debugging = ["containerLogs", "exec", "attach", "portForward", "run", "runningpods"];
     let route = request.match_pattern().unwrap_or_default();
@@ -142,8 +142,8 @@ async fn admit(state: &State, request: &HttpRequest) -> std::result::Result<(), 
 
 macro_rules! admitted {
     ($state:expr, $request:expr) => {
-        if let Err(refusal) = admit(&$state, &$request).await {
-            return refusal;
+        if let Err(denial) = admit(&$state, &$request).await {
+            return denial;
         }
     };
 }
@@ -159,7 +159,7 @@ async fn unknown(state: Data, request: HttpRequest) -> HttpResponse {
     text(404, "404 page not found\n")
 }
 
-async fn page(state: Data, request: HttpRequest) -> HttpResponse {
+async fn health_endpoint(state: Data, request: HttpRequest) -> HttpResponse {
     admitted!(state, request);
     match trireme_service::pages::answer(&state.health, request.path(), request.query_string()).await {
         Some(page) => {
@@ -206,7 +206,7 @@ async fn stats(state: Data, request: HttpRequest) -> HttpResponse {
 
 /// The path parameters.
 #[derive(Debug, serde::Deserialize)]
-struct Place {
+struct ContainerPath {
     namespace: String,
     pod: String,
     #[serde(default)]
@@ -215,11 +215,11 @@ struct Place {
     container: String,
 }
 
-async fn find(state: &State, place: &Place) -> std::result::Result<Arc<Pod>, HttpResponse> {
-    let query = Query::Find { namespace: place.namespace.clone(), name: place.pod.clone(), uid: place.uid.clone() };
+async fn find(state: &State, path: &ContainerPath) -> std::result::Result<Arc<Pod>, HttpResponse> {
+    let query = Query::Find { namespace: path.namespace.clone(), name: path.pod.clone(), uid: path.uid.clone() };
     match state.manager.send(query).await {
         Ok(found) => {
-            found.into_iter().next().ok_or_else(|| text(404, format!("pod \"{}\" does not exist\n", place.pod)))
+            found.into_iter().next().ok_or_else(|| text(404, format!("pod \"{}\" does not exist\n", path.pod)))
         }
         Err(error) => Err(text(500, error.to_string())),
     }
@@ -237,22 +237,22 @@ async fn running(cri: &Cri, pod: &Pod, container: &str) -> std::result::Result<S
 async fn container_logs(
     state: Data,
     request: HttpRequest,
-    place: web::Path<Place>,
+    path: web::Path<ContainerPath>,
     query: web::Query<logs::Parameters>,
 ) -> HttpResponse {
     admitted!(state, request);
-    let pod = match find(&state, &place).await {
+    let pod = match find(&state, &path).await {
         Ok(pod) => pod,
-        Err(answer) => return answer,
+        Err(response) => return response,
     };
-    if view::container(&pod, &place.container).is_none() {
-        return text(404, format!("container \"{}\" not found in pod \"{}\"\n", place.container, place.pod));
+    if view::container(&pod, &path.container).is_none() {
+        return text(404, format!("container \"{}\" not found in pod \"{}\"\n", path.container, path.pod));
     }
     let options = match Options::of(&query) {
         Ok(options) => options,
         Err(problem) => return text(422, problem),
     };
-    let window = match Window::find(&state.host.cri, &pod, &place.container, query.previous()).await {
+    let window = match Window::find(&state.host.cri, &pod, &path.container, query.previous()).await {
         Ok(window) => window,
         Err(problem) => return text(400, problem),
     };
@@ -260,42 +260,47 @@ async fn container_logs(
     HttpResponse::Ok().content_type("text/plain; charset=utf-8").streaming(stream)
 }
 
-async fn exec(state: Data, request: HttpRequest, body: web::Payload, place: web::Path<Place>) -> HttpResponse {
+async fn exec(state: Data, request: HttpRequest, body: web::Payload, path: web::Path<ContainerPath>) -> HttpResponse {
     admitted!(state, request);
     let target = async {
         remote::check(&request)?;
-        let pod = find(&state, &place).await?;
-        running(&state.host.cri, &pod, &place.container).await
+        let pod = find(&state, &path).await?;
+        running(&state.host.cri, &pod, &path.container).await
     };
     match target.await {
         Ok(id) => remote::exec(&state.host.cri, &request, body, id).await,
-        Err(answer) => answer,
+        Err(response) => response,
     }
 }
 
-async fn attach(state: Data, request: HttpRequest, body: web::Payload, place: web::Path<Place>) -> HttpResponse {
+async fn attach(state: Data, request: HttpRequest, body: web::Payload, path: web::Path<ContainerPath>) -> HttpResponse {
     admitted!(state, request);
     let target = async {
         remote::check(&request)?;
-        let pod = find(&state, &place).await?;
-        let tty = view::container(&pod, &place.container).is_some_and(|(_, container)| container.tty == Some(true));
-        Ok::<_, HttpResponse>((running(&state.host.cri, &pod, &place.container).await?, tty))
+        let pod = find(&state, &path).await?;
+        let tty = view::container(&pod, &path.container).is_some_and(|(_, container)| container.tty == Some(true));
+        Ok::<_, HttpResponse>((running(&state.host.cri, &pod, &path.container).await?, tty))
     };
     match target.await {
         Ok((id, tty)) => remote::attach(&state.host.cri, &request, body, id, tty).await,
-        Err(answer) => answer,
+        Err(response) => response,
     }
 }
 
-async fn port_forward(state: Data, request: HttpRequest, body: web::Payload, place: web::Path<Place>) -> HttpResponse {
+async fn port_forward(
+    state: Data,
+    request: HttpRequest,
+    body: web::Payload,
+    path: web::Path<ContainerPath>,
+) -> HttpResponse {
     admitted!(state, request);
     let wanted = match remote::check_ports(&request) {
-        Ok(()) => find(&state, &place).await,
-        Err(answer) => Err(answer),
+        Ok(()) => find(&state, &path).await,
+        Err(response) => Err(response),
     };
     let pod = match wanted {
         Ok(pod) => pod,
-        Err(answer) => return answer,
+        Err(response) => return response,
     };
     let pod_state = match state.host.cri.pod_state(view::uid(&pod)).await {
         Ok(pod_state) => pod_state,
@@ -303,7 +308,7 @@ async fn port_forward(state: Data, request: HttpRequest, body: web::Payload, pla
     };
     match pod_state.sandboxes.first().filter(|sandbox| sandbox.ready) {
         Some(sandbox) => remote::port_forward(&state.host.cri, &request, body, sandbox.id.clone()).await,
-        None => text(500, format!("pod \"{}\" has no sandbox that is ready", place.pod)),
+        None => text(500, format!("pod \"{}\" has no sandbox that is ready", path.pod)),
     }
 }
 
@@ -313,21 +318,26 @@ struct Command {
     cmd: String,
 }
 
-async fn run(state: Data, request: HttpRequest, place: web::Path<Place>, query: web::Query<Command>) -> HttpResponse {
+async fn run(
+    state: Data,
+    request: HttpRequest,
+    path: web::Path<ContainerPath>,
+    query: web::Query<Command>,
+) -> HttpResponse {
     admitted!(state, request);
     let target = async {
-        let pod = find(&state, &place).await?;
-        running(&state.host.cri, &pod, &place.container).await
+        let pod = find(&state, &path).await?;
+        running(&state.host.cri, &pod, &path.container).await
     };
     let id = match target.await {
         Ok(id) => id,
-        Err(answer) => return answer,
+        Err(response) => return response,
     };
     let words: Vec<String> = query.cmd.split(' ').map(str::to_owned).collect();
     match state.host.cri.exec_sync(&id, &words, Duration::ZERO).await {
-        Ok(answer) => {
-            let mut output = answer.stdout.to_vec();
-            output.extend_from_slice(&answer.stderr);
+        Ok(response) => {
+            let mut output = response.stdout.to_vec();
+            output.extend_from_slice(&response.stderr);
             HttpResponse::Ok().body(output)
         }
         Err(error) => text(500, error.to_string()),

@@ -35,8 +35,8 @@ impl Version {
     }
 
     /// The message for a failure of the connection to the runtime.
-    pub(super) fn failed(self, why: &str) -> String {
-        let status = internal(why);
+    pub(super) fn failed(self, reason: &str) -> String {
+        let status = internal(reason);
         if self == Self::V1 { plain(&status) } else { status.to_string() }
     }
 }
@@ -51,12 +51,12 @@ fn of_runtime(reported: &[u8]) -> Value {
     }
     match translate(reported) {
         Ok(status) => status,
-        Err(why) => internal(&why),
+        Err(reason) => internal(&reason),
     }
 }
 
 fn translate(reported: &[u8]) -> Result<Value, String> {
-    let protocol = |why: &str| format!("error stream protocol error: {why}");
+    let protocol = |reason: &str| format!("error stream protocol error: {reason}");
     let status: Value = serde_json::from_slice(reported).map_err(|error| {
         let text = String::from_utf8_lossy(reported);
         protocol(&format!("{error} in {}", Value::from(text)))
@@ -87,10 +87,10 @@ fn success() -> Value {
     json!({"metadata": {}, "status": "Success"})
 }
 
-fn internal(why: &str) -> Value {
+fn internal(reason: &str) -> Value {
     json!({
-        "metadata": {}, "status": "Failure", "message": format!("Internal error occurred: {why}"),
-        "reason": "InternalError", "details": {"causes": [{"message": why}]}, "code": 500,
+        "metadata": {}, "status": "Failure", "message": format!("Internal error occurred: {reason}"),
+        "reason": "InternalError", "details": {"causes": [{"message": reason}]}, "code": 500,
     })
 }
 
@@ -111,28 +111,28 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_ended() {
+    fn an_exit_code_is_translated() {
         assert_eq!(of_runtime(b"")["status"], "Success");
         assert_eq!(of_runtime(br#"{"metadata":{},"status":"Success"}"#), success());
         let failed = json!({"status": "Failure", "message": "command terminated with non-zero exit code: 3",
             "reason": "NonZeroExitCode", "details": {"causes": [{"reason": "ExitCode", "message": "3"}]}});
-        let told = of_runtime(failed.to_string().as_bytes());
-        assert_eq!(told["reason"], "NonZeroExitCode");
-        assert_eq!(told["details"]["causes"][0], json!({"reason": "ExitCode", "message": "3"}));
+        let translated = of_runtime(failed.to_string().as_bytes());
+        assert_eq!(translated["reason"], "NonZeroExitCode");
+        assert_eq!(translated["details"]["causes"][0], json!({"reason": "ExitCode", "message": "3"}));
     }
 
     #[test]
     fn a_command_that_never_ran_is_an_internal_error_of_an_internal_error() {
         let runtime = internal("error executing command in container: no such file");
-        let told = of_runtime(runtime.to_string().as_bytes());
+        let translated = of_runtime(runtime.to_string().as_bytes());
         let message =
             "Internal error occurred: Internal error occurred: error executing command in container: no such file";
-        assert_eq!((told["message"].as_str(), told["code"].as_u64()), (Some(message), Some(500)));
+        assert_eq!((translated["message"].as_str(), translated["code"].as_u64()), (Some(message), Some(500)));
     }
 
     #[test]
     fn an_invalid_status_is_a_protocol_error() {
-        for (words, why) in [
+        for (payload, reason) in [
             ("x", "error stream protocol error: "),
             ("{}", "error stream protocol error: unknown error"),
             (r#"{"status":"Failure","reason":"NonZeroExitCode"}"#, "error stream protocol error: details must be set"),
@@ -141,9 +141,9 @@ mod tests {
                 "error stream protocol error: no ExitCode cause given",
             ),
         ] {
-            let told = of_runtime(words.as_bytes());
-            let message = told["message"].as_str().unwrap();
-            assert!(message.starts_with(&format!("Internal error occurred: {why}")), "{message}");
+            let translated = of_runtime(payload.as_bytes());
+            let message = translated["message"].as_str().unwrap();
+            assert!(message.starts_with(&format!("Internal error occurred: {reason}")), "{message}");
         }
     }
 }

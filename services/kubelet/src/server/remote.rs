@@ -1,6 +1,6 @@
 //! exec, attach and port-forward: from a client's WebSocket to the runtime's SPDY streams.
 //!
-//! Clients that speak SPDY (kubectl before 1.31, API servers before 1.36) speak it with the runtime: see [`pass`].
+//! SPDY clients (kubectl before 1.31, API servers before 1.36) are proxied to the runtime: see [`pass`].
 
 use super::bridge::{self, Channels, Client};
 use super::outcome::Version;
@@ -68,7 +68,7 @@ pub(super) async fn pass(request: &HttpRequest, body: web::Payload, url: &str) -
         Ok(response) if response.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
             relay::join(response, body).await.map_err(trireme_https::Error::Lost)
         }
-        Ok(refusal) => follow(refusal, body, Pace::default()).await,
+        Ok(denial) => follow(denial, body, Pace::default()).await,
         Err(error) => return problem(500, error.to_string()),
     };
     response.unwrap_or_else(|error| problem(500, error.to_string()))
@@ -101,7 +101,7 @@ pub(super) fn check_ports(request: &HttpRequest) -> Result<(), HttpResponse> {
     if tunnels || Upgrade::asked(request) != Some(Upgrade::WebSocket) {
         return Ok(());
     }
-    ports(request.query_string()).map(drop).map_err(|why| problem(400, why))
+    ports(request.query_string()).map(drop).map_err(|reason| problem(400, reason))
 }
 
 fn is_tunnel(protocol: &str) -> bool {
@@ -124,11 +124,11 @@ fn ports(query: &str) -> Result<Vec<u16>, String> {
                 Ok(0) => return Err(format!("port \"{list}\" must be > 0")),
                 Ok(port) => ports.push(port),
                 Err(error) => {
-                    let why = match error.kind() {
+                    let reason = match error.kind() {
                         std::num::IntErrorKind::PosOverflow => "value out of range",
                         _ => "invalid syntax",
                     };
-                    let parsing = format!("strconv.ParseUint: parsing \"{port}\": {why}");
+                    let parsing = format!("strconv.ParseUint: parsing \"{port}\": {reason}");
                     return Err(format!("unable to parse \"{list}\" as a port: {parsing}"));
                 }
             }
@@ -143,9 +143,9 @@ fn accept(
     body: web::Payload,
     known: &[&str],
 ) -> Result<(HttpResponse, Session, AggregatedMessageStream), actix_web::Error> {
-    let (answer, session, messages) = actix_ws::handle_with_protocols(request, body, known)?;
+    let (response, session, messages) = actix_ws::handle_with_protocols(request, body, known)?;
     let messages = messages.max_frame_size(MESSAGE).aggregate_continuations().max_continuation_size(MESSAGE);
-    Ok((answer, session, messages))
+    Ok((response, session, messages))
 }
 
 /// Runs a command in a container.
@@ -198,15 +198,15 @@ async fn stream(request: &HttpRequest, body: web::Payload, url: String, channels
     }
     let protocol = match agreed(request, &REMOTE) {
         Ok(protocol) => protocol,
-        Err(refused) => return refused,
+        Err(rejected) => return rejected,
     };
-    let (answer, session, messages) = match accept(request, body, &REMOTE) {
+    let (response, session, messages) = match accept(request, body, &REMOTE) {
         Ok(accepted) => accepted,
         Err(error) => return problem(400, format!("websocket: {error}")),
     };
     let client = Client { session, messages, codec: Codec::of(&protocol), version: Version::of(&protocol) };
     actix_web::rt::spawn(bridge::run(client, url, channels));
-    answer
+    response
 }
 
 /// Connections to ports of a Pod.
@@ -219,7 +219,7 @@ pub(super) async fn port_forward(
     let Some(upgrade) = Upgrade::asked(request) else { return no_upgrade() };
     let protocol = match agreed(request, &FORWARD) {
         Ok(protocol) => protocol,
-        Err(refused) => return refused,
+        Err(rejected) => return rejected,
     };
     // With SPDY the ports are optional, and only a hint to the runtime.
     let ports = ports(request.query_string()).unwrap_or_default();
@@ -236,7 +236,7 @@ pub(super) async fn port_forward(
         Ok(wire) => wire,
         Err(error) => return problem(500, error.to_string()),
     };
-    let (answer, session, messages) = match accept(request, body, &FORWARD) {
+    let (response, session, messages) = match accept(request, body, &FORWARD) {
         Ok(accepted) => accepted,
         Err(error) => return problem(400, format!("websocket: {error}")),
     };
@@ -245,7 +245,7 @@ pub(super) async fn port_forward(
     } else {
         actix_web::rt::spawn(forward::channels(session, messages, Codec::of(&protocol), wire, ports));
     }
-    answer
+    response
 }
 
 #[cfg(test)]
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn ports_of_a_query() {
         assert_eq!(ports("port=80,81&port=5"), Ok(vec![80, 81, 5]));
-        let wrong = [
+        let invalid = [
             ("", "query parameter \"port\" is required"),
             ("port=", "query parameter \"port\" cannot be empty"),
             ("port=0", "port \"0\" must be > 0"),
@@ -275,8 +275,8 @@ mod tests {
                 "unable to parse \"65536\" as a port: strconv.ParseUint: parsing \"65536\": value out of range",
             ),
         ];
-        for (query, why) in wrong {
-            assert_eq!(ports(query), Err(why.to_owned()));
+        for (query, reason) in invalid {
+            assert_eq!(ports(query), Err(reason.to_owned()));
         }
     }
 
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn unknown_subprotocols_are_forbidden() {
-        let agreed = |protocols: &[&str]| agreed(&offering(protocols), &REMOTE).map_err(|answer| answer.status());
+        let agreed = |protocols: &[&str]| agreed(&offering(protocols), &REMOTE).map_err(|response| response.status());
         assert_eq!(agreed(&[]), Ok(String::new()), "the protocol without a name is upstream's too");
         assert_eq!(agreed(&["foo, v4.channel.k8s.io", "v5.channel.k8s.io"]), Ok("v4.channel.k8s.io".into()));
         assert_eq!(agreed(&["base64.channel.k8s.io"]), Ok("base64.channel.k8s.io".into()));
@@ -304,7 +304,7 @@ mod tests {
         let check = |query: &str| {
             let uri = format!("/exec/n/p/c?command=ls&{query}");
             let request = actix_web::test::TestRequest::with_uri(&uri).to_http_request();
-            check(&request).map_err(|answer| answer.status().as_u16())
+            check(&request).map_err(|response| response.status().as_u16())
         };
         assert_eq!(check("output=1"), Ok(()));
         for query in ["", "tty=1", "tty=1&error=1", "output=0"] {

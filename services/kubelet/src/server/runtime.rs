@@ -31,7 +31,7 @@ pub(super) async fn request_upgrade(url: &str, headers: HeaderMap) -> Result<Res
     let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    // Ends when the runtime has refused, or hands the connection over.
+    // Completes when the runtime rejects the upgrade or hands over the connection.
     tokio::spawn(connection.with_upgrades());
     sender.send_request(request).await.map_err(failed)
 }
@@ -45,19 +45,19 @@ pub(super) async fn connect(url: &str, protocols: &[&'static str]) -> Result<Wir
     let mut response = request_upgrade(url, headers).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let status = response.status();
-        let said = response.into_body().collect().await.map_err(failed)?.to_bytes();
-        return Err(failed(format!("{status} {}", String::from_utf8_lossy(&said))));
+        let body = response.into_body().collect().await.map_err(failed)?.to_bytes();
+        return Err(failed(format!("{status} {}", String::from_utf8_lossy(&body))));
     }
     let agreed = response.headers().get(PROTOCOL_VERSION).and_then(|value| value.to_str().ok());
     // A server that names no protocol predates negotiation.
     if let Some(agreed) = agreed.filter(|agreed| !protocols.contains(agreed)) {
-        return Err(failed(format!("it speaks {agreed}, not {}", protocols.join(" or "))));
+        return Err(failed(format!("negotiated protocol {agreed}, expected {}", protocols.join(" or "))));
     }
     hyper::upgrade::on(&mut response).await.map(TokioIo::new).map_err(failed)
 }
 
-fn failed(why: impl std::fmt::Display) -> Error {
-    Error::Pod(format!("the runtime's streaming server: {why}"))
+fn failed(reason: impl std::fmt::Display) -> Error {
+    Error::Pod(format!("the runtime's streaming server: {reason}"))
 }
 
 #[cfg(test)]
@@ -81,9 +81,9 @@ mod tests {
     /// A fake runtime that accepts one connection and sends `response`. Returns the request head and the connection.
     async fn runtime(listener: TcpListener, response: &str) -> (String, TcpStream) {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let asked = head(&mut stream).await;
+        let received = head(&mut stream).await;
         stream.write_all(response.as_bytes()).await.unwrap();
-        (asked, stream)
+        (received, stream)
     }
 
     const SWITCHED: &str = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\
@@ -91,7 +91,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_runtime_may_refuse_an_upgrade() {
-        for (response, told) in [
+        for (response, expected) in [
             (SWITCHED, None),
             ("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n", None),
             (
@@ -102,15 +102,15 @@ mod tests {
         ] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}/exec/token", listener.local_addr().unwrap());
-            let (connected, (asked, _stream)) =
+            let (connected, (received, _stream)) =
                 tokio::join!(connect(&url, &["v4.channel.k8s.io"]), runtime(listener, response));
-            let asked = asked.to_lowercase();
-            assert!(asked.starts_with("post /exec/token http/1.1\r\n"), "{asked}");
+            let received = received.to_lowercase();
+            assert!(received.starts_with("post /exec/token http/1.1\r\n"), "{received}");
             for header in ["upgrade: spdy/3.1", "connection: upgrade", "x-stream-protocol-version: v4.channel.k8s.io"] {
-                assert!(asked.contains(&format!("\r\n{header}\r\n")), "{header}: {asked}");
+                assert!(received.contains(&format!("\r\n{header}\r\n")), "{header}: {received}");
             }
-            let why = connected.err().map(|error| error.to_string());
-            assert_eq!(why, told.map(|told| format!("the runtime's streaming server: {told}")));
+            let reason = connected.err().map(|error| error.to_string());
+            assert_eq!(reason, expected.map(|expected| format!("the runtime's streaming server: {expected}")));
         }
     }
 
@@ -136,17 +136,17 @@ mod tests {
             actix_web::rt::spawn(server);
 
             let mut client = TcpStream::connect(address).await.unwrap();
-            let asked = "POST / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+            let received = "POST / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                          X-Stream-Protocol-Version: v4.channel.k8s.io\r\nX-Stream-Protocol-Version: v3.channel.k8s.io\r\n\r\n";
-            client.write_all(asked.as_bytes()).await.unwrap();
-            let (asked, mut runtime) = runtime(listener, SWITCHED).await;
-            let asked = asked.to_lowercase();
-            assert!(asked.contains("upgrade: spdy/3.1\r\n"), "{asked}");
-            assert!(asked.contains("v4.channel.k8s.io") && asked.contains("v3.channel.k8s.io"), "{asked}");
-            let answered = head(&mut client).await.to_lowercase();
-            assert!(answered.starts_with("http/1.1 101 "), "{answered}");
+            client.write_all(received.as_bytes()).await.unwrap();
+            let (received, mut runtime) = runtime(listener, SWITCHED).await;
+            let received = received.to_lowercase();
+            assert!(received.contains("upgrade: spdy/3.1\r\n"), "{received}");
+            assert!(received.contains("v4.channel.k8s.io") && received.contains("v3.channel.k8s.io"), "{received}");
+            let response_head = head(&mut client).await.to_lowercase();
+            assert!(response_head.starts_with("http/1.1 101 "), "{response_head}");
             for header in ["upgrade: spdy/3.1", "x-stream-protocol-version: v4.channel.k8s.io"] {
-                assert!(answered.contains(&format!("\r\n{header}\r\n")), "{header}: {answered}");
+                assert!(response_head.contains(&format!("\r\n{header}\r\n")), "{header}: {response_head}");
             }
             let (input, output) = (b"\0\0\0\x03\0\0\0\x01i", b"\0\0\0\x05\0\0\0\x01o");
             let mut read = [0; 9];

@@ -21,7 +21,7 @@ const HEADER: usize = 8;
 /// The two halves of a session.
 pub(super) fn session(wire: Wire) -> (Frames, Streams) {
     let (read, write) = tokio::io::split(wire);
-    (Frames { read, buffer: BytesMut::new() }, Streams { write, next: 1, headers_began: false })
+    (Frames { read, buffer: BytesMut::new() }, Streams { write, next: 1, headers_started: false })
 }
 
 /// An incoming frame.
@@ -96,7 +96,7 @@ fn parse(buffer: &mut BytesMut) -> Option<Frame> {
 pub(super) struct Streams {
     write: WriteHalf<Wire>,
     next: u32,
-    headers_began: bool,
+    headers_started: bool,
 }
 
 impl Streams {
@@ -128,9 +128,9 @@ impl Streams {
             }
         }
         let mut block = Vec::new();
-        if !self.headers_began {
+        if !self.headers_started {
             block.put_slice(&[0x78, 0x01]);
-            self.headers_began = true;
+            self.headers_started = true;
         }
         for part in [plain.as_slice(), &[]] {
             let length = part.len() as u16;

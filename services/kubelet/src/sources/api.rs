@@ -1,7 +1,7 @@
 //! Pods that the API server has bound to this node.
 
 use crate::admission;
-use crate::manager::{Births, FromApi, Manager, NodeChanged};
+use crate::manager::{FromApi, Manager, NodeChanged, StartCount};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,14 +14,14 @@ const NODE_MAX_AGE: Duration = Duration::from_secs(1);
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Forwards the node's Pods to the manager, and all of them again whenever the manager has restarted.
-pub async fn follow(client: Client, node: String, tasks: Tasks, manager: Address<Manager>, mut births: Births) {
+pub async fn follow(client: Client, node: String, tasks: Tasks, manager: Address<Manager>, mut starts: StartCount) {
     let informer = Informer::<Pod>::builder(&client).fields(format!("spec.nodeName={node}")).start(&tasks);
     loop {
-        births.mark_unchanged();
+        starts.mark_unchanged();
         let forwarder = Forwarder { client: &client, node_name: &node, manager: &manager, node: None };
         tokio::select! {
             () = forwarder.run(&informer) => return,
-            changed = births.changed() => {
+            changed = starts.changed() => {
                 if changed.is_err() { return }
             }
         }

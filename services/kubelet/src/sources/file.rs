@@ -2,7 +2,7 @@
 
 use super::manifest;
 use crate::error::{Error, Result};
-use crate::manager::{Births, FromFiles, Manager};
+use crate::manager::{FromFiles, Manager, StartCount};
 use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
@@ -17,16 +17,16 @@ const PERIOD: Duration = Duration::from_secs(1);
 type Stamps = BTreeMap<PathBuf, (SystemTime, u64)>;
 
 /// Sends the static Pods to the manager whenever they change.
-pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut births: Births) {
+pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut starts: StartCount) {
     let mut last: Option<Stamps> = None;
     let mut seen = BTreeMap::new();
     let mut ticks = tokio::time::interval(PERIOD);
     loop {
         ticks.tick().await;
-        let reborn = births.has_changed().unwrap_or_default();
-        births.mark_unchanged();
+        let restarted = starts.has_changed().unwrap_or_default();
+        starts.mark_unchanged();
         let stamps = stamps(&path);
-        if last.as_ref() == Some(&stamps) && !reborn {
+        if last.as_ref() == Some(&stamps) && !restarted {
             continue;
         }
         let pods = stamps

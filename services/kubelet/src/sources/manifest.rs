@@ -34,7 +34,7 @@ const REFERENCES: [(&str, &str); 15] = [
 
 /// Decodes YAML or JSON. The UID depends on the decoded Pod, so a change of comments or formatting restarts nothing.
 pub(super) fn decode(text: &[u8], file: &Path, node: &str) -> Result<Pod> {
-    let invalid = |why: &dyn std::fmt::Display| Error::Pod(format!("invalid pod: {why}"));
+    let invalid = |reason: &dyn std::fmt::Display| Error::Pod(format!("invalid pod: {reason}"));
     let manifest = codec::yaml::parse(text).map_err(|error| invalid(&error))?.value;
     let (api_version, kind) = codec::version_kind(&manifest).map_err(|error| invalid(&error))?;
     if (api_version, kind) != ("v1", "Pod") {

@@ -5,9 +5,9 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 
 /// A rate over a shorter time is mostly noise, so the previous one is repeated.
-const SHORTEST: SignedDuration = SignedDuration::from_secs(1);
+const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(1);
 /// An average over a longer time is not the current rate.
-const LONGEST: SignedDuration = SignedDuration::from_secs(90);
+const MAX_INTERVAL: SignedDuration = SignedDuration::from_secs(90);
 
 #[derive(Default)]
 pub(super) struct Rates {
@@ -38,10 +38,10 @@ impl Rates {
 impl Reading {
     fn advance(self, current: Self) -> Self {
         let elapsed = current.time.duration_since(self.time);
-        if elapsed.abs() < SHORTEST && self.nano_cores.is_some() {
+        if elapsed.abs() < MIN_INTERVAL && self.nano_cores.is_some() {
             return self;
         }
-        let used = current.total.checked_sub(self.total).filter(|_| elapsed.is_positive() && elapsed <= LONGEST);
+        let used = current.total.checked_sub(self.total).filter(|_| elapsed.is_positive() && elapsed <= MAX_INTERVAL);
         Self { nano_cores: used.map(|used| (used as f64 / elapsed.as_secs_f64()) as u64), ..current }
     }
 }

@@ -18,7 +18,7 @@ const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
 
 /// Directories must be traversable by any container user, regardless of the umask.
-const FOLDER: u32 = 0o755;
+const DIR_MODE: u32 = 0o755;
 
 /// Makes `target` contain exactly these files, readable by `group` if it is set. Returns whether anything changed.
 pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Result<bool> {
@@ -52,8 +52,8 @@ pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Res
     for entry in fs::read_dir(target).map_err(|error| Error::io("read", target, error))?.flatten() {
         let name = entry.file_name();
         // Anything else is the mount point of a nested volume; removing it would detach that mount in the container.
-        let is_ours = entry.path().is_symlink() || name.as_encoded_bytes().starts_with(b"..");
-        if is_ours && name != fresh && name != DATA && !wanted.contains(&name) {
+        let is_managed = entry.path().is_symlink() || name.as_encoded_bytes().starts_with(b"..");
+        if is_managed && name != fresh && name != DATA && !wanted.contains(&name) {
             remove(&entry.path())?;
         }
     }
@@ -122,12 +122,12 @@ fn holds(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
 
 fn is_as(path: &Path, file: &File, group: Option<u32>) -> bool {
     let mode = ownership::with_group(file.mode, group);
-    let told = fs::symlink_metadata(path).is_ok_and(|meta| {
+    let matches = fs::symlink_metadata(path).is_ok_and(|meta| {
         meta.mode() & 0o7777 == mode
             && file.owner.is_none_or(|owner| owner == meta.uid())
             && group.is_none_or(|group| group == meta.gid())
     });
-    told && fs::read(path).ok().as_deref() == Some(file.data.as_slice())
+    matches && fs::read(path).ok().as_deref() == Some(file.data.as_slice())
 }
 
 fn fill(dir: &Path, payload: &Payload) -> Result<()> {
@@ -148,7 +148,7 @@ fn make_dir(dir: &Path) -> Result<()> {
         return Ok(());
     }
     fs::create_dir(dir).map_err(|error| Error::io("create", dir, error))?;
-    fs::set_permissions(dir, fs::Permissions::from_mode(FOLDER))
+    fs::set_permissions(dir, fs::Permissions::from_mode(DIR_MODE))
         .map_err(|error| Error::io("change the mode of", dir, error))
 }
 
@@ -186,7 +186,7 @@ mod tests {
         [("top".to_owned(), file("1")), ("deep/er/x".to_owned(), file("2"))].into()
     }
 
-    fn look(path: &Path) -> (u32, u32) {
+    fn mode_and_group(path: &Path) -> (u32, u32) {
         let meta = fs::metadata(path).unwrap();
         (meta.mode() & 0o7777, meta.gid())
     }
@@ -198,17 +198,17 @@ mod tests {
         assert!(change(0o644, None));
         assert!(!change(0o644, None));
         assert!(change(0o400, None));
-        assert_eq!(look(&dir.path().join("deep/er/x")).0, 0o400);
+        assert_eq!(mode_and_group(&dir.path().join("deep/er/x")).0, 0o400);
         assert!(change(0o400, Some(4711)));
-        assert_eq!(look(&dir.path().join("deep/er/x")), (0o440, 4711), "as upstream gives it to the group");
-        assert_eq!(look(&dir.path().join("deep/er")), (0o2755, 4711));
+        assert_eq!(mode_and_group(&dir.path().join("deep/er/x")), (0o440, 4711), "as upstream gives it to the group");
+        assert_eq!(mode_and_group(&dir.path().join("deep/er")), (0o2755, 4711));
         assert!(!change(0o400, Some(4711)));
         assert!(change(0o600, Some(4712)));
-        assert_eq!(look(&dir.path().join("top")), (0o640, 4712));
+        assert_eq!(mode_and_group(&dir.path().join("top")), (0o640, 4712));
         // A mode that was changed externally is repaired.
         fs::set_permissions(dir.path().join("top"), fs::Permissions::from_mode(0o666)).unwrap();
         assert!(change(0o600, Some(4712)));
-        assert_eq!(look(&dir.path().join("top")), (0o640, 4712));
+        assert_eq!(mode_and_group(&dir.path().join("top")), (0o640, 4712));
     }
 
     #[test]
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_try_that_failed_leaves_nothing() {
+    fn a_failed_attempt_leaves_nothing() {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path(), &payload(0o644), None).unwrap();
         let file = || File { data: Vec::new(), mode: 0o644, owner: None };
@@ -245,6 +245,6 @@ mod tests {
         let impossible: Payload = [("a".to_owned(), file()), ("a/b".to_owned(), file())].into();
         write(dir.path(), &impossible, None).unwrap_err();
         assert_eq!(fs::read_to_string(dir.path().join("top")).unwrap(), "1");
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4, "..data, its folder, top and deep");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4, "..data, its directory, top and deep");
     }
 }

@@ -16,25 +16,25 @@ use std::time::Duration;
 use trireme_machinery::pem;
 
 /// How long one attempt waits for the signer while the Pod has no certificate yet.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SIGNER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A request that is not found this long after its creation is considered deleted, and a new one is created.
 const GONE_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
 /// Identifies a projection by its volume name and source index.
-pub(super) type Place = (String, usize);
+pub(super) type ProjectionId = (String, usize);
 
 /// The certificates of one volume, cached between refreshes.
 #[derive(Debug, Default)]
 pub(super) struct Certificates {
-    held: HashMap<Place, Held>,
+    held: HashMap<ProjectionId, Held>,
 }
 
 #[derive(Debug, Default)]
 struct Held {
     credential: Option<Credential>,
-    asked: Option<Asked>,
+    pending: Option<PendingRequest>,
     /// Why the signer denied or failed the request. This is permanent.
-    refusal: Option<String>,
+    denial: Option<String>,
 }
 
 /// A private key and its certificate chain, as PEM.
@@ -46,7 +46,7 @@ pub(super) struct Credential {
 }
 
 /// A pending PodCertificateRequest.
-struct Asked {
+struct PendingRequest {
     key: String,
     name: String,
     at: Timestamp,
@@ -59,7 +59,7 @@ impl std::fmt::Debug for Credential {
     }
 }
 
-impl std::fmt::Debug for Asked {
+impl std::fmt::Debug for PendingRequest {
     /// Omits the private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Asked").field("name", &self.name).field("at", &self.at).finish_non_exhaustive()
@@ -71,14 +71,14 @@ impl Certificates {
     pub(super) async fn get(
         &mut self,
         pod: &Pod,
-        place: Place,
+        id: ProjectionId,
         projection: &PodCertificateProjection,
         objects: &dyn Objects,
     ) -> Result<Credential> {
-        let held = self.held.entry(place).or_default();
+        let held = self.held.entry(id).or_default();
         let advanced = held.advance(pod, projection, objects).await;
-        if let Some(refusal) = &held.refusal {
-            return Err(Error::Pod(refusal.clone()));
+        if let Some(denial) = &held.denial {
+            return Err(Error::Pod(denial.clone()));
         }
         match &held.credential {
             Some(credential) => Ok(credential.clone()),
@@ -88,8 +88,10 @@ impl Certificates {
 
     /// When the next certificate is due for renewal, or a pending request is due to be checked.
     pub(super) fn next_renewal(&self) -> Option<Timestamp> {
-        let waiting = self.held.values().filter(|held| held.refusal.is_none());
-        waiting.filter_map(|held| held.asked.as_ref().map(|a| a.at).or(held.credential.as_ref().map(|c| c.renew))).min()
+        let waiting = self.held.values().filter(|held| held.denial.is_none());
+        waiting
+            .filter_map(|held| held.pending.as_ref().map(|a| a.at).or(held.credential.as_ref().map(|c| c.renew)))
+            .min()
     }
 }
 
@@ -98,26 +100,26 @@ impl Held {
     async fn advance(&mut self, pod: &Pod, projection: &PodCertificateProjection, objects: &dyn Objects) -> Result<()> {
         let now = Timestamp::now();
         let is_due = self.credential.as_ref().is_none_or(|credential| credential.renew <= now);
-        if self.asked.is_none() && self.refusal.is_none() && is_due {
-            self.asked = Some(ask(pod, projection, objects, now).await?);
+        if self.pending.is_none() && self.denial.is_none() && is_due {
+            self.pending = Some(submit_request(pod, projection, objects, now).await?);
         }
-        let Some(asked) = &self.asked else { return Ok(()) };
-        let patience = if self.credential.is_some() { Duration::ZERO } else { PATIENCE };
-        let request = match objects.certificate_request(view::namespace(pod), &asked.name, patience).await {
+        let Some(pending) = &self.pending else { return Ok(()) };
+        let timeout = if self.credential.is_some() { Duration::ZERO } else { SIGNER_TIMEOUT };
+        let request = match objects.certificate_request(view::namespace(pod), &pending.name, timeout).await {
             Ok(request) => request,
             Err(error) => {
-                if error.is_not_found() && now.duration_since(asked.at) > GONE_AFTER {
-                    self.asked = None;
+                if error.is_not_found() && now.duration_since(pending.at) > GONE_AFTER {
+                    self.pending = None;
                 }
                 return Err(error);
             }
         };
-        match verdict(&request, &asked.key) {
+        match verdict(&request, &pending.key) {
             None => return Ok(()),
             Some(Ok(credential)) => self.credential = Some(credential),
-            Some(Err(refusal)) => self.refusal = Some(refusal),
+            Some(Err(denial)) => self.denial = Some(denial),
         }
-        self.asked = None;
+        self.pending = None;
         Ok(())
     }
 }
@@ -126,7 +128,7 @@ impl Held {
 fn verdict(request: &PodCertificateRequest, key: &str) -> Option<Result<Credential, String>> {
     let status = request.status.as_ref()?;
     for condition in status.conditions.iter().flatten() {
-        let refused = match condition.type_.as_str() {
+        let outcome = match condition.type_.as_str() {
             "Denied" => "denied",
             "Failed" => "failed",
             "Issued" => {
@@ -139,13 +141,18 @@ fn verdict(request: &PodCertificateRequest, key: &str) -> Option<Result<Credenti
         };
         let (reason, message) = (&condition.reason, &condition.message);
         return Some(Err(format!(
-            "PodCertificateRequest was permanently {refused}: reason={reason:?} message={message:?}"
+            "PodCertificateRequest was permanently {outcome}: reason={reason:?} message={message:?}"
         )));
     }
     None
 }
 
-async fn ask(pod: &Pod, projection: &PodCertificateProjection, objects: &dyn Objects, now: Timestamp) -> Result<Asked> {
+async fn submit_request(
+    pod: &Pod,
+    projection: &PodCertificateProjection,
+    objects: &dyn Objects,
+    now: Timestamp,
+) -> Result<PendingRequest> {
     let key = key(&projection.key_type)?;
     let owner = OwnerReference {
         api_version: "v1".into(),
@@ -173,8 +180,8 @@ async fn ask(pod: &Pod, projection: &PodCertificateProjection, objects: &dyn Obj
         },
         status: None,
     };
-    let made = objects.request_certificate(request).await?;
-    Ok(Asked { key: key.serialize_pem(), name: made.metadata.name.unwrap_or_default(), at: now })
+    let created = objects.request_certificate(request).await?;
+    Ok(PendingRequest { key: key.serialize_pem(), name: created.metadata.name.unwrap_or_default(), at: now })
 }
 
 fn key(kind: &str) -> Result<KeyPair> {
@@ -183,7 +190,7 @@ fn key(kind: &str) -> Result<KeyPair> {
         "ECDSAP384" => &rcgen::PKCS_ECDSA_P384_SHA384,
         "ED25519" => &rcgen::PKCS_ED25519,
         // Trireme's crypto provider can sign with the other key types, but cannot generate them.
-        other => return Err(Error::Pod(format!("this kubelet does not make keys of type {other}"))),
+        other => return Err(Error::Pod(format!("unsupported key type {other}"))),
     };
     KeyPair::generate_for(algorithm).map_err(|error| Error::Pod(format!("while generating keypair: {error}")))
 }
@@ -193,6 +200,6 @@ fn proof(key: &KeyPair) -> Result<Vec<u8>> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     let request = params.serialize_request(key);
-    let refuse = |error| Error::Pod(format!("while generating stub PKCS#10 request: {error}"));
-    request.map(|request| request.der().to_vec()).map_err(refuse)
+    let to_error = |error| Error::Pod(format!("while generating stub PKCS#10 request: {error}"));
+    request.map(|request| request.der().to_vec()).map_err(to_error)
 }

@@ -10,13 +10,18 @@ use std::path::Path;
 use trireme_machinery::quantity::Quantity;
 
 /// Sets up the volume. The contents and modes of an existing one belong to the Pod and are left unchanged.
-pub(super) fn set_up(path: &Path, pod: &Pod, source: &EmptyDirVolumeSource, around: &Surroundings) -> Result<()> {
+pub(super) fn set_up(
+    path: &Path,
+    pod: &Pod,
+    source: &EmptyDirVolumeSource,
+    downward_values: &Surroundings,
+) -> Result<()> {
     let group = ownership::fs_group(pod)?;
     match source.medium.as_deref().unwrap_or_default() {
         "" => make(path, group),
         "Memory" => {
             make(path, group)?;
-            tmpfs::mount(path, size(pod, source, around), group).map(drop)
+            tmpfs::mount(path, size(pod, source, downward_values), group).map(drop)
         }
         other => Err(Error::Pod(format!("unknown storage medium \"{other}\""))),
     }
@@ -38,8 +43,9 @@ fn make(path: &Path, group: Option<u32>) -> Result<()> {
 }
 
 /// The size of the tmpfs in bytes: the lowest of the node's allocatable memory, the Pod's memory limit and `sizeLimit`.
-fn size(pod: &Pod, source: &EmptyDirVolumeSource, around: &Surroundings) -> Option<i64> {
-    let asked = source.size_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0).ok());
-    let all = [Some(around.node_memory), resources::pod_limits(pod).memory, asked.map(|limit| limit.value())];
+fn size(pod: &Pod, source: &EmptyDirVolumeSource, downward_values: &Surroundings) -> Option<i64> {
+    let requested = source.size_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0).ok());
+    let all =
+        [Some(downward_values.node_memory), resources::pod_limits(pod).memory, requested.map(|limit| limit.value())];
     all.into_iter().flatten().filter(|bytes| *bytes > 0).min()
 }

@@ -21,12 +21,12 @@ struct Fake {
 
 impl Fake {
     /// Sets the status of the newest request.
-    fn answer(&self, status: Value) {
+    fn respond(&self, status: Value) {
         let mut requests = self.requests.lock().unwrap();
         requests.last_mut().unwrap().status = Some(serde_json::from_value(status).unwrap());
     }
 
-    fn asked(&self) -> usize {
+    fn request_count(&self) -> usize {
         self.requests.lock().unwrap().len()
     }
 }
@@ -97,12 +97,12 @@ async fn bundles_are_chosen_by_name_or_by_signer_and_labels() {
     let missing = "while getting ClusterTrustBundle: clustertrustbundle.certificates.k8s.io \"x\" not found";
     let zero = "combination of signerName and labelSelector matched zero ClusterTrustBundles";
     let unknown = json!({"matchLabels": {"signer.alive": "unknown"}});
-    for (mut source, why) in [
+    for (mut source, reason) in [
         (json!({"name": "x", "path": "p"}), missing),
         (json!({"signerName": "s.t/a", "path": "p"}), zero),
         (json!({"signerName": "s.t/a", "labelSelector": unknown, "path": "p"}), zero),
     ] {
-        assert_eq!(file(source.clone()).await, Err(why.to_owned()));
+        assert_eq!(file(source.clone()).await, Err(reason.to_owned()));
         source["optional"] = json!(true);
         assert_eq!(file(source).await, Ok(String::new()));
     }
@@ -125,13 +125,13 @@ impl World {
             "userAnnotations": {"s.t/x": "y"}, "credentialBundlePath": "p",
         }))
         .unwrap();
-        let place = ("v".to_owned(), 0);
-        self.certificates.get(&pod, place, &projection, &self.fake).await.map_err(|error| error.to_string())
+        let id = ("v".to_owned(), 0);
+        self.certificates.get(&pod, id, &projection, &self.fake).await.map_err(|error| error.to_string())
     }
 
     fn issue(&self, contents: &[u8], renewed_in: SignedDuration) {
         let begin = (Timestamp::now() + renewed_in).to_string();
-        self.fake.answer(json!({
+        self.fake.respond(json!({
             "conditions": [{"type": "Issued", "status": "True", "reason": "r", "message": "m", "lastTransitionTime": begin}],
             "certificateChain": format!("a comment\n{}", pem(contents)), "beginRefreshAt": begin,
         }));
@@ -139,12 +139,12 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_certificate_is_asked_for_once_and_renewed_in_time() {
+async fn a_certificate_is_requested_once_and_renewed_in_time() {
     let mut world = World { fake: Fake::default(), certificates: Certificates::default() };
     for _ in 0..2 {
         assert_eq!(world.get().await.unwrap_err(), "credential bundle is not issued yet");
     }
-    assert_eq!(world.fake.asked(), 1);
+    assert_eq!(world.fake.request_count(), 1);
     let request = world.fake.requests.lock().unwrap()[0].clone();
     let spec = &request.spec;
     assert_eq!((&*spec.signer_name, &*spec.pod_uid, &*spec.service_account_name), ("s.t/a", "u", "sa"));
@@ -159,26 +159,26 @@ async fn a_certificate_is_asked_for_once_and_renewed_in_time() {
 
     // Renewal is already due, but the old certificate is used until a new one is issued.
     assert_eq!(world.get().await.unwrap().key, first.key);
-    assert_eq!(world.fake.asked(), 2);
+    assert_eq!(world.fake.request_count(), 2);
     world.issue(&[3], SignedDuration::from_hours(1));
     let second = world.get().await.unwrap();
     assert_eq!(second.chain, pem(&[3]));
     assert_ne!(second.key, first.key);
     assert_eq!(world.get().await.unwrap().key, second.key);
-    assert_eq!(world.fake.asked(), 2);
+    assert_eq!(world.fake.request_count(), 2);
 }
 
 #[tokio::test]
-async fn a_signers_no_is_for_good() {
+async fn a_denial_is_permanent() {
     let mut world = World { fake: Fake::default(), certificates: Certificates::default() };
     assert!(world.get().await.is_err());
     let at = Timestamp::now().to_string();
-    world.fake.answer(json!({
+    world.fake.respond(json!({
         "conditions": [{"type": "Denied", "status": "True", "reason": "Policy", "message": "not you", "lastTransitionTime": at}],
     }));
-    let why = "PodCertificateRequest was permanently denied: reason=\"Policy\" message=\"not you\"";
+    let reason = "PodCertificateRequest was permanently denied: reason=\"Policy\" message=\"not you\"";
     for _ in 0..2 {
-        assert_eq!(world.get().await.unwrap_err(), why);
+        assert_eq!(world.get().await.unwrap_err(), reason);
     }
-    assert_eq!(world.fake.asked(), 1);
+    assert_eq!(world.fake.request_count(), 1);
 }

@@ -41,7 +41,7 @@ pub struct Dependencies {
     /// `None` without an API server.
     pub csi: Option<Csi>,
     /// The node's values for the downward API.
-    pub around: Surroundings,
+    pub downward_values: Surroundings,
     /// The source of ConfigMaps, Secrets, claims and tokens.
     pub objects: Arc<dyn Objects>,
     /// Receives `FailedMount`.
@@ -203,8 +203,9 @@ impl Manager {
     /// Starts every operation that can start. Runs after each message, finished operation and timer.
     fn reconcile(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
-        let leaving = self.state.pods.iter().filter(|(_, pod)| pod.teardown.as_ref().is_some_and(|one| !one.running));
-        for uid in leaving.map(|(uid, _)| uid.clone()).collect::<Vec<_>>() {
+        let to_tear_down =
+            self.state.pods.iter().filter(|(_, pod)| pod.teardown.as_ref().is_some_and(|one| !one.running));
+        for uid in to_tear_down.map(|(uid, _)| uid.clone()).collect::<Vec<_>>() {
             self.tear_down(uid, ctx);
         }
         for (uid, name) in self.state.select(|volume| volume.is_due(now)) {
@@ -236,8 +237,8 @@ impl Manager {
         let span = state.span.take().unwrap_or_else(tracing::Span::none);
         let (dependencies, plugins) = (self.dependencies.clone(), self.plugins.clone());
         let work = async move {
-            let (around, objects) = (&dependencies.around, &*dependencies.objects);
-            let request = Request { pod: &pod, around, objects, credentials: Some(&mut credentials) };
+            let (downward_values, objects) = (&dependencies.downward_values, &*dependencies.objects);
+            let request = Request { pod: &pod, downward_values, objects, credentials: Some(&mut credentials) };
             (operation::prepare(&plugins, &volume, request).await, credentials)
         };
         let work = actix::fut::wrap_future(work.instrument(span));
@@ -279,9 +280,9 @@ impl Manager {
         let Some(state) = pod.volumes.get_mut(name) else { return };
         match outcome {
             Ok(mounted) => {
-                let is_news = state.mounted.is_none() && pod.progress.receiver_count() == 0;
+                let should_notify = state.mounted.is_none() && pod.progress.receiver_count() == 0;
                 state.succeed(mounted, Instant::now());
-                if is_news {
+                if should_notify {
                     (self.dependencies.on_mounted)(uid);
                 }
             }

@@ -95,7 +95,7 @@ impl Fixture {
             root: self.root(),
             local_path_dir,
             csi: None,
-            around: Default::default(),
+            downward_values: Default::default(),
             objects: self.api.clone(),
             events: self.api.clone(),
             on_mounted: Arc::new(move |uid| api.woken.lock().push(uid.to_owned())),

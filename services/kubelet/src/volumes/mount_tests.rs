@@ -19,7 +19,7 @@ impl Node {
         self.dir.path().join(name)
     }
 
-    fn folder(&self, name: &str) -> PathBuf {
+    fn directory(&self, name: &str) -> PathBuf {
         fs::create_dir_all(self.path(name)).unwrap();
         self.path(name)
     }
@@ -49,16 +49,16 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn what_a_pod_only_mounts_outlives_it() {
+fn mounted_sources_outlive_the_pod() {
     let node = Node::new();
-    fs::write(node.folder("srv/x").join("data"), "kept").unwrap();
+    fs::write(node.directory("srv/x").join("data"), "kept").unwrap();
     // As on machines with a second disk.
-    node.folder("data");
+    node.directory("data");
     symlink(node.path("data"), node.path("kubelet")).unwrap();
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
     subpath::prepare(&node.path("srv"), "x", &node.path("kubelet/pods/u/volume-subpaths/v/c/0")).unwrap();
-    let brought = node.folder("data/pods/u/volumes/kubernetes.io~empty-dir/e/in");
+    let brought = node.directory("data/pods/u/volumes/kubernetes.io~empty-dir/e/in");
     bind(&node.path("srv"), &brought);
     root.tear_down("u").unwrap();
     assert_eq!(read(node.path("srv/x/data")), "kept");
@@ -66,10 +66,10 @@ fn what_a_pod_only_mounts_outlives_it() {
 }
 
 #[test]
-fn what_is_mounted_while_all_is_removed_stays() {
+fn a_mount_during_removal_is_not_deleted() {
     let node = Node::new();
-    fs::write(node.folder("srv").join("data"), "kept").unwrap();
-    bind(&node.path("srv"), &node.folder("pod/a/b"));
+    fs::write(node.directory("srv").join("data"), "kept").unwrap();
+    bind(&node.path("srv"), &node.directory("pod/a/b"));
     symlink(node.path("srv"), node.path("pod/link")).unwrap();
     assert!(removal::remove(&node.path("pod")).is_err());
     mounted::unmount_below(&node.path("pod")).unwrap();
@@ -79,9 +79,9 @@ fn what_is_mounted_while_all_is_removed_stays() {
 }
 
 #[test]
-fn the_depth_of_a_tree_is_no_obstacle() {
+fn deep_trees_are_removed() {
     let node = Node::new();
-    let mut at = nix::fcntl::open(&node.folder("pod/deep"), nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
+    let mut at = nix::fcntl::open(&node.directory("pod/deep"), nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
     for _ in 0..5000 {
         nix::sys::stat::mkdirat(&at, "d", Mode::S_IRWXU).unwrap();
         at = nix::fcntl::openat(&at, "d", nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
@@ -92,23 +92,23 @@ fn the_depth_of_a_tree_is_no_obstacle() {
 }
 
 #[test]
-fn what_the_node_has_mounted_in_a_source_stays_mounted() {
+fn host_submounts_of_a_source_stay_mounted() {
     let node = Node::new();
-    let srv = node.folder("srv");
+    let srv = node.directory("srv");
     mount(Some("tmpfs"), &srv, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
     mount(None::<&str>, &srv, None::<&str>, MsFlags::MS_SHARED, None::<&str>).unwrap();
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
-    let place = subpath::prepare(&srv, "x", &root.pod_dir("u").join("volume-subpaths/v/c/0")).unwrap();
-    let inner = node.folder("srv/x/disk");
+    let mount_point = subpath::prepare(&srv, "x", &root.pod_dir("u").join("volume-subpaths/v/c/0")).unwrap();
+    let inner = node.directory("srv/x/disk");
     mount(Some("tmpfs"), &inner, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
-    assert_eq!(mounts_at(&place.join("disk")), 1, "a bind mount shares what comes later");
+    assert_eq!(mounts_at(&mount_point.join("disk")), 1, "a bind mount shares what comes later");
     root.tear_down("u").unwrap();
     assert_eq!(mounts_at(&inner), 1);
 }
 
 #[test]
-fn no_uid_leads_elsewhere() {
+fn a_uid_cannot_escape_the_pods_directory() {
     let node = Node::new();
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
@@ -121,8 +121,8 @@ fn no_uid_leads_elsewhere() {
 #[test]
 fn a_sub_path_stays_in_its_volume() {
     let node = Node::new();
-    let volume = node.folder("volume");
-    node.folder("other");
+    let volume = node.directory("volume");
+    node.directory("other");
     symlink("/etc", volume.join("out")).unwrap();
     symlink("../other", volume.join("beside")).unwrap();
     symlink("missing", volume.join("nowhere")).unwrap();
@@ -131,51 +131,51 @@ fn a_sub_path_stays_in_its_volume() {
     }
     assert_eq!(fs::read_dir(node.path("other")).unwrap().count(), 0);
     fs::set_permissions(&volume, fs::Permissions::from_mode(0o2777)).unwrap();
-    let place = subpath::prepare(&volume, "in/side", &node.path("place/in")).unwrap();
+    let mount_point = subpath::prepare(&volume, "in/side", &node.path("place/in")).unwrap();
     assert_eq!(mode(&volume.join("in/side")), 0o2777, "as its volume");
     fs::write(volume.join("in/side/f"), "seen").unwrap();
-    assert_eq!(read(place.join("f")), "seen");
+    assert_eq!(read(mount_point.join("f")), "seen");
 }
 
 #[test]
 fn a_file_that_was_renamed_keeps_its_content() {
     let node = Node::new();
-    let (volume, place) = (node.folder("volume"), node.path("place/0"));
+    let (volume, mount_point) = (node.directory("volume"), node.path("place/0"));
     fs::write(volume.join("app.log"), "old").unwrap();
-    subpath::prepare(&volume, "app.log", &place).unwrap();
+    subpath::prepare(&volume, "app.log", &mount_point).unwrap();
     fs::rename(volume.join("app.log"), volume.join("app.log.1")).unwrap();
     fs::write(volume.join("app.log"), "new").unwrap();
     for _ in 0..3 {
-        subpath::prepare(&volume, "app.log", &place).unwrap();
+        subpath::prepare(&volume, "app.log", &mount_point).unwrap();
     }
     assert_eq!(read(volume.join("app.log.1")), "old");
-    assert_eq!(read(place.clone()), "new");
-    assert_eq!(mounts_at(&place), 1);
+    assert_eq!(read(mount_point.clone()), "new");
+    assert_eq!(mounts_at(&mount_point), 1);
     // The path becomes a directory, and then a file again.
     fs::remove_file(volume.join("app.log")).unwrap();
-    fs::write(node.folder("volume/app.log").join("f"), "within").unwrap();
-    subpath::prepare(&volume, "app.log", &place).unwrap();
-    assert_eq!(read(place.join("f")), "within");
+    fs::write(node.directory("volume/app.log").join("f"), "within").unwrap();
+    subpath::prepare(&volume, "app.log", &mount_point).unwrap();
+    assert_eq!(read(mount_point.join("f")), "within");
     fs::rename(volume.join("app.log"), volume.join("folder")).unwrap();
     fs::write(volume.join("app.log"), "file").unwrap();
-    subpath::prepare(&volume, "app.log", &place).unwrap();
-    assert_eq!((read(place.clone()), mounts_at(&place)), ("file".into(), 1));
+    subpath::prepare(&volume, "app.log", &mount_point).unwrap();
+    assert_eq!((read(mount_point.clone()), mounts_at(&mount_point)), ("file".into(), 1));
     assert_eq!(read(volume.join("folder/f")), "within");
 }
 
 #[test]
 fn a_sub_path_may_be_a_socket_or_a_pipe() {
     let node = Node::new();
-    let volume = node.folder("volume");
+    let volume = node.directory("volume");
     let _socket = std::os::unix::net::UnixListener::bind(volume.join("socket")).unwrap();
     nix::unistd::mkfifo(&volume.join("pipe"), Mode::S_IRWXU).unwrap();
     for name in ["socket", "pipe"] {
-        let place = node.path("place").join(name);
+        let mount_point = node.path("place").join(name);
         for _ in 0..2 {
-            subpath::prepare(&volume, name, &place).unwrap();
+            subpath::prepare(&volume, name, &mount_point).unwrap();
         }
         let ino = |path: &Path| fs::symlink_metadata(path).unwrap().ino();
-        assert_eq!((ino(&place), mounts_at(&place)), (ino(&volume.join(name)), 1));
+        assert_eq!((ino(&mount_point), mounts_at(&mount_point)), (ino(&volume.join(name)), 1));
     }
     // A new FIFO with the same name must not block waiting for its other end.
     fs::rename(volume.join("pipe"), volume.join("old")).unwrap();
@@ -184,11 +184,11 @@ fn a_sub_path_may_be_a_socket_or_a_pipe() {
 }
 
 #[test]
-fn nobody_else_gets_into_a_pods_folder() {
+fn pod_directories_are_private() {
     let node = Node::new();
-    let old = node.folder("kubelet/pods/u/volumes");
-    for folder in ["kubelet/pods", "kubelet/pods/u", "kubelet/pods/u/volumes"] {
-        fs::set_permissions(node.path(folder), fs::Permissions::from_mode(0o755)).unwrap();
+    let old = node.directory("kubelet/pods/u/volumes");
+    for directory in ["kubelet/pods", "kubelet/pods/u", "kubelet/pods/u/volumes"] {
+        fs::set_permissions(node.path(directory), fs::Permissions::from_mode(0o755)).unwrap();
     }
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();

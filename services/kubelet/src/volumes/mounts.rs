@@ -75,8 +75,9 @@ impl VolumeRoot {
         let path = if sub.is_empty() {
             volume.path.clone()
         } else {
-            let place = self.pod_dir(view::uid(pod)).join("volume-subpaths").join(&mount.name).join(&container.name);
-            subpath::prepare(&volume.path, &sub, &place.join(index.to_string())).map_err(|error| match error {
+            let mount_point =
+                self.pod_dir(view::uid(pod)).join("volume-subpaths").join(&mount.name).join(&container.name);
+            subpath::prepare(&volume.path, &sub, &mount_point.join(index.to_string())).map_err(|error| match error {
                 Error::Pod(_) => error,
                 other => {
                     // The error has details of the node, which must not be exposed to the user.

@@ -87,7 +87,7 @@ impl VolumeRoot {
     pub async fn set_up(
         &self,
         pod: &Pod,
-        around: &Surroundings,
+        downward_values: &Surroundings,
         objects: &dyn Objects,
         mut credentials: Option<&mut Credentials>,
     ) -> Result<Volumes> {
@@ -95,7 +95,7 @@ impl VolumeRoot {
         self.make_pod_dirs(uid)?;
         let mut volumes = Volumes::new();
         for volume in needs::volumes(pod) {
-            let request = Request { pod, around, objects, credentials: credentials.as_deref_mut() };
+            let request = Request { pod, downward_values, objects, credentials: credentials.as_deref_mut() };
             let prepared = prepare(&plugins, volume, request).await?;
             volumes.insert(volume.name.clone(), prepared.set_up(self, uid, Sharing::Exclusive)?);
         }

@@ -40,7 +40,7 @@ impl FsGroup {
 
 /// Makes the directory itself accessible to any container user. Its group and setgid bit are preserved.
 pub(super) fn open_to_all(path: &Path) -> Result<()> {
-    let mode = fs::metadata(path).map_err(|error| Error::io("look at", path, error))?.mode();
+    let mode = fs::metadata(path).map_err(|error| Error::io("stat", path, error))?.mode();
     if mode & 0o777 == 0o777 {
         return Ok(());
     }

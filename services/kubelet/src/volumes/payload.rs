@@ -29,7 +29,7 @@ const DEFAULT_MODE: i32 = 0o644;
 /// Where the contents come from.
 pub(super) struct Sources<'a> {
     pub(super) pod: &'a Pod,
-    pub(super) around: &'a Surroundings,
+    pub(super) downward_values: &'a Surroundings,
     pub(super) objects: &'a dyn Objects,
     /// If `None`, tokens and certificates are left out.
     pub(super) credentials: Option<&'a mut Credentials>,
@@ -79,9 +79,9 @@ impl Sources<'_> {
         let mut payload = Payload::new();
         for item in items {
             let text = if let Some(selector) = &item.field_ref {
-                fields::field(self.pod, selector, self.around)?
+                fields::field(self.pod, selector, self.downward_values)?
             } else if let Some(selector) = &item.resource_field_ref {
-                fields::resource(self.pod, &Container::default(), selector, self.around)?
+                fields::resource(self.pod, &Container::default(), selector, self.downward_values)?
             } else {
                 String::new()
             };
@@ -112,10 +112,7 @@ impl Sources<'_> {
             } else if let Some(source) = &part.pod_certificate {
                 payload.extend(self.certificate(index, source, mode).await?);
             } else {
-                return Err(Error::Pod(format!(
-                    "volume {}: a projection that this kubelet does not know",
-                    self.volume
-                )));
+                return Err(Error::Pod(format!("volume {}: unsupported projection", self.volume)));
             }
         }
         Ok(payload)
@@ -130,8 +127,8 @@ impl Sources<'_> {
     /// The key, the certificate chain and the bundle of both, at the specified paths.
     async fn certificate(&mut self, index: usize, source: &PodCertificateProjection, mode: i32) -> Result<Payload> {
         let Some(credentials) = self.credentials.as_deref_mut() else { return Ok(Payload::new()) };
-        let place = (self.volume.to_owned(), index);
-        let Credential { key, chain, .. } = credentials.certificates.get(self.pod, place, source, self.objects).await?;
+        let id = (self.volume.to_owned(), index);
+        let Credential { key, chain, .. } = credentials.certificates.get(self.pod, id, source, self.objects).await?;
         let files = [
             (&source.credential_bundle_path, format!("{key}{chain}")),
             (&source.key_path, key),
@@ -182,7 +179,7 @@ fn select(
     items: Option<&[KeyToPath]>,
     optional: bool,
     mode: i32,
-    what: &str,
+    kind: &str,
 ) -> Result<Payload> {
     let items = items.unwrap_or_default();
     if items.is_empty() {
@@ -195,7 +192,7 @@ fn select(
                 payload.insert(item.path.clone(), file(value.clone(), item.mode.unwrap_or(mode)));
             }
             None if optional => {}
-            None => return Err(Error::Pod(format!("references non-existent {what} key: {}", item.key))),
+            None => return Err(Error::Pod(format!("references non-existent {kind} key: {}", item.key))),
         }
     }
     Ok(payload)

@@ -29,7 +29,7 @@ pub(super) enum Source<'a> {
 /// The inputs of [`Plugin::prepare`].
 pub(super) struct Request<'a> {
     pub(super) pod: &'a Pod,
-    pub(super) around: &'a Surroundings,
+    pub(super) downward_values: &'a Surroundings,
     pub(super) objects: &'a dyn Objects,
     /// Without it, tokens and certificates are left out.
     pub(super) credentials: Option<&'a mut Credentials>,

@@ -12,7 +12,7 @@ pub struct VolumeRoot {
 }
 
 impl VolumeRoot {
-    /// Below `--root-dir`, which is made if it is missing. Other users of the node have no access.
+    /// Below `--root-dir`, which is created if it is missing. Other users of the node have no access.
     pub fn open(root_dir: &Path) -> Result<Self> {
         make_closed(root_dir)?;
         // The mount table lists canonical paths.
@@ -76,7 +76,7 @@ pub(crate) fn make_closed(dir: &Path) -> Result<()> {
 
 /// Restricts the mode of an existing directory.
 fn close(dir: &Path) -> Result<()> {
-    let mode = std::fs::metadata(dir).map_err(|error| Error::io("look at", dir, error))?.mode();
+    let mode = std::fs::metadata(dir).map_err(|error| Error::io("stat", dir, error))?.mode();
     if mode & 0o7777 & !CLOSED == 0 {
         return Ok(());
     }

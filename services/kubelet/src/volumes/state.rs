@@ -15,9 +15,9 @@ use tokio::sync::{oneshot, watch};
 use trireme_service::backoff::exponential;
 
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-const LONGEST_RETRY: Duration = Duration::from_secs(32);
+const MAX_RETRY: Duration = Duration::from_secs(32);
 /// Credentials that are overdue are not requested more often than this.
-const SHORTEST_RENEWAL: Duration = Duration::from_secs(10);
+const MIN_RENEWAL: Duration = Duration::from_secs(10);
 
 /// All Pods that want or have volumes, by UID.
 #[derive(Default)]
@@ -175,7 +175,7 @@ impl VolumeState {
         (self.step, self.mounted, self.failures, self.span) = (Step::Idle, Some(mounted), 0, None);
         let renewal = self.credentials.next_renewal().map(|at| {
             let left = Duration::try_from(at.duration_since(Timestamp::now())).unwrap_or_default();
-            now + left.max(SHORTEST_RENEWAL)
+            now + left.max(MIN_RENEWAL)
         });
         // A refresh that was requested during this attempt may be for newer contents.
         let requested = self.due.filter(|_| self.needs_set_up());
@@ -184,7 +184,7 @@ impl VolumeState {
     }
 
     pub(super) fn fail(&mut self, now: Instant) {
-        let backoff = exponential(FIRST_RETRY, LONGEST_RETRY, self.failures);
+        let backoff = exponential(FIRST_RETRY, MAX_RETRY, self.failures);
         (self.step, self.due, self.span) = (Step::Idle, Some(now + backoff), None);
         self.failures = self.failures.saturating_add(1);
     }

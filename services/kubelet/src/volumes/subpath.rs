@@ -21,53 +21,54 @@ use std::path::{Component, Path, PathBuf};
 const TRIES: u32 = 1000;
 
 /// Opens `sub` beneath `volume`, creating missing directories, and returns the path where it is mounted.
-pub(super) fn prepare(volume: &Path, sub: &str, place: &Path) -> Result<PathBuf> {
+pub(super) fn prepare(volume: &Path, sub: &str, mount_point: &Path) -> Result<PathBuf> {
     let parts = parts(sub)?;
     let opened = open(volume, &parts).map_err(|errno| Error::io("open subPath in", volume, errno.into()))?;
-    let stat = nix::sys::stat::fstat(opened.as_fd()).map_err(|errno| Error::io("look at", volume, errno.into()))?;
-    if let Some(parent) = place.parent() {
+    let stat = nix::sys::stat::fstat(opened.as_fd()).map_err(|errno| Error::io("stat", volume, errno.into()))?;
+    if let Some(parent) = mount_point.parent() {
         super::root::make_closed(parent)?;
     }
-    if mounted::is_mount(place)? {
-        if is_same(place, &stat) {
-            return Ok(place.to_owned());
+    if mounted::is_mount(mount_point)? {
+        if is_same(mount_point, &stat) {
+            return Ok(mount_point.to_owned());
         }
         // A stale mount from the container's last start. Unmount it first, or changes to the mount point would affect
         // the volume.
-        mounted::unmount_below(place)?;
+        mounted::unmount_below(mount_point)?;
     }
-    make_place(place, is_dir(&stat))?;
+    create_mount_point(mount_point, is_dir(&stat))?;
     let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
-    nix::mount::mount(Some(&source), place, None::<&str>, MsFlags::MS_BIND, None::<&str>)
-        .map_err(|errno| Error::io("mount", place, errno.into()))?;
-    Ok(place.to_owned())
+    nix::mount::mount(Some(&source), mount_point, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+        .map_err(|errno| Error::io("mount", mount_point, errno.into()))?;
+    Ok(mount_point.to_owned())
 }
 
 fn is_dir(stat: &FileStat) -> bool {
     stat.st_mode & 0o170_000 == 0o040_000
 }
 
-fn is_same(place: &Path, stat: &FileStat) -> bool {
-    nix::sys::stat::lstat(place).is_ok_and(|there| there.st_ino == stat.st_ino && there.st_dev == stat.st_dev)
+fn is_same(mount_point: &Path, stat: &FileStat) -> bool {
+    nix::sys::stat::lstat(mount_point)
+        .is_ok_and(|existing| existing.st_ino == stat.st_ino && existing.st_dev == stat.st_dev)
 }
 
 /// Creates an empty mount point: a directory for a directory, and a regular file for anything else.
-fn make_place(place: &Path, dir: bool) -> Result<()> {
+fn create_mount_point(mount_point: &Path, dir: bool) -> Result<()> {
     let make = || match dir {
-        true => std::fs::DirBuilder::new().mode(0o750).create(place),
-        false => std::fs::OpenOptions::new().write(true).create_new(true).mode(0o640).open(place).map(drop),
+        true => std::fs::DirBuilder::new().mode(0o750).create(mount_point),
+        false => std::fs::OpenOptions::new().write(true).create_new(true).mode(0o640).open(mount_point).map(drop),
     };
     match make() {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-        other => return other.map_err(|error| Error::io("create", place, error)),
+        other => return other.map_err(|error| Error::io("create", mount_point, error)),
     }
-    let meta = std::fs::symlink_metadata(place).map_err(|error| Error::io("look at", place, error))?;
+    let meta = std::fs::symlink_metadata(mount_point).map_err(|error| Error::io("stat", mount_point, error))?;
     if meta.is_dir() == dir {
         return Ok(());
     }
     // The subPath had a different file type at the last start.
-    let removed = if meta.is_dir() { std::fs::remove_dir(place) } else { std::fs::remove_file(place) };
-    removed.and_then(|()| make()).map_err(|error| Error::io("create", place, error))
+    let removed = if meta.is_dir() { std::fs::remove_dir(mount_point) } else { std::fs::remove_file(mount_point) };
+    removed.and_then(|()| make()).map_err(|error| Error::io("create", mount_point, error))
 }
 
 fn parts(sub: &str) -> Result<Vec<&OsStr>> {
@@ -124,8 +125,8 @@ fn below(volume: BorrowedFd<'_>, path: &Path, flags: OFlag) -> nix::Result<Owned
 fn make(parent: BorrowedFd<'_>, name: &OsStr, mode: Mode) -> nix::Result<OwnedFd> {
     nix::sys::stat::mkdirat(parent, name, mode)?;
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let made = nix::fcntl::openat(parent, name, flags, Mode::empty())?;
+    let created = nix::fcntl::openat(parent, name, flags, Mode::empty())?;
     // Restore the bits that the umask cleared.
-    nix::sys::stat::fchmod(made.as_fd(), mode)?;
-    Ok(made)
+    nix::sys::stat::fchmod(created.as_fd(), mode)?;
+    Ok(created)
 }

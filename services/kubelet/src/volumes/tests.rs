@@ -13,14 +13,14 @@ use std::sync::{Arc, Mutex};
 
 struct Fake {
     maps: Mutex<BTreeMap<String, ConfigMap>>,
-    asked: Mutex<Vec<Option<Vec<String>>>>,
+    requested: Mutex<Vec<Option<Vec<String>>>>,
     /// Blocks token responses until this many requests are in flight.
     together: tokio::sync::Barrier,
 }
 
 impl Default for Fake {
     fn default() -> Self {
-        Self { maps: Mutex::default(), asked: Mutex::default(), together: tokio::sync::Barrier::new(1) }
+        Self { maps: Mutex::default(), requested: Mutex::default(), together: tokio::sync::Barrier::new(1) }
     }
 }
 
@@ -43,7 +43,7 @@ impl Objects for Fake {
     }
 
     async fn token(&self, _: &str, account: &str, spec: TokenRequestSpec) -> Result<TokenRequest> {
-        self.asked.lock().unwrap().push(spec.audiences);
+        self.requested.lock().unwrap().push(spec.audiences);
         self.together.wait().await;
         let status = TokenRequestStatus {
             token: Some(format!("token-of-{account}")),
@@ -105,7 +105,7 @@ async fn a_config_map_changes_all_at_once() {
 }
 
 #[tokio::test]
-async fn what_is_missing_is_said() {
+async fn missing_sources_are_reported() {
     let mut world = World::new();
     let error = world.set_up(serde_json::json!([{"name": "v", "configMap": {"name": "m"}}])).await.unwrap_err();
     assert_eq!(error.to_string(), "MountVolume.SetUp failed for volume \"v\" : configmap \"m\" not found");
@@ -117,13 +117,13 @@ async fn what_is_missing_is_said() {
 }
 
 #[tokio::test]
-async fn a_volume_that_no_container_mounts_is_not_missed() {
+async fn an_unmounted_volume_is_not_required() {
     let world = World::new();
     let mut pod = pod(serde_json::json!([{"name": "v", "configMap": {"name": "m"}}]));
     pod.spec.as_mut().unwrap().containers[0].volume_mounts = None;
-    let standing =
+    let mounted =
         VolumeRoot::open(world.dir.path()).unwrap().set_up(&pod, &Surroundings::default(), &world.fake, None).await;
-    assert_eq!(standing.unwrap(), Volumes::new());
+    assert_eq!(mounted.unwrap(), Volumes::new());
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn tokens_and_fields_are_projected_into_memory() {
 }
 
 #[tokio::test]
-async fn tokens_are_fetched_side_by_side_and_once() {
+async fn tokens_are_fetched_concurrently_and_once() {
     let mut world = World::new();
     world.fake.together = tokio::sync::Barrier::new(2);
     let token = |path: &str, audience: &str| serde_json::json!({"serviceAccountToken": {"path": path, "audience": audience, "expirationSeconds": 3607}});
@@ -167,30 +167,30 @@ async fn tokens_are_fetched_side_by_side_and_once() {
     ]);
     let (pod, root) = (pod(volumes.clone()), VolumeRoot::open(world.dir.path()).unwrap());
     // Everything except tokens is set up first.
-    let around = Surroundings::default();
-    let standing = root.set_up(&pod, &around, &world.fake, None).await.unwrap();
-    assert!(world.fake.asked.lock().unwrap().is_empty() && !standing["v"].path.join("a").exists());
+    let downward_values = Surroundings::default();
+    let mounted = root.set_up(&pod, &downward_values, &world.fake, None).await.unwrap();
+    assert!(world.fake.requested.lock().unwrap().is_empty() && !mounted["v"].path.join("a").exists());
     let fetched = world.credentials.fetch(&pod, &world.fake);
     tokio::time::timeout(std::time::Duration::from_secs(10), fetched).await.expect("one waits for the other");
-    let standing = world.set_up(volumes).await.unwrap();
+    let mounted = world.set_up(volumes).await.unwrap();
     for (volume, file) in [("v", "a"), ("v", "b"), ("w", "c")] {
-        assert_eq!(std::fs::read_to_string(standing[volume].path.join(file)).unwrap(), "token-of-default");
+        assert_eq!(std::fs::read_to_string(mounted[volume].path.join(file)).unwrap(), "token-of-default");
     }
-    assert_eq!(world.fake.asked.lock().unwrap().len(), 2, "one for each audience");
+    assert_eq!(world.fake.requested.lock().unwrap().len(), 2, "one for each audience");
 }
 
 #[tokio::test]
-async fn an_empty_dir_keeps_what_is_in_it() {
+async fn an_empty_dir_keeps_its_contents() {
     let mut world = World::new();
     let volumes = serde_json::json!([{"name": "d", "emptyDir": {}}, {"name": "m", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}}]);
-    let standing = world.set_up(volumes.clone()).await.unwrap();
+    let mounted = world.set_up(volumes.clone()).await.unwrap();
     for name in ["d", "m"] {
-        assert_eq!(std::fs::metadata(&standing[name].path).unwrap().mode() & 0o777, 0o777);
-        std::fs::write(standing[name].path.join("f"), "kept").unwrap();
+        assert_eq!(std::fs::metadata(&mounted[name].path).unwrap().mode() & 0o777, 0o777);
+        std::fs::write(mounted[name].path.join("f"), "kept").unwrap();
     }
     world.set_up(volumes).await.unwrap();
     for name in ["d", "m"] {
-        assert_eq!(std::fs::read_to_string(standing[name].path.join("f")).unwrap(), "kept");
+        assert_eq!(std::fs::read_to_string(mounted[name].path.join("f")).unwrap(), "kept");
     }
 }
 
@@ -206,9 +206,9 @@ async fn a_sub_path_of_a_config_map_is_mounted() {
         Some(["a", "deep", "deep/b"].into_iter().map(|path| serde_json::from_value(mount(path)).unwrap()).collect());
     let root = VolumeRoot::open(world.dir.path()).unwrap();
     let mut seen = async || {
-        let standing = world.set_up(volumes.clone()).await.unwrap();
+        let mounted = world.set_up(volumes.clone()).await.unwrap();
         let container = &pod.spec.as_ref().unwrap().containers[0];
-        let mounts = root.mounts(&pod, container, &standing, &BTreeMap::new()).unwrap();
+        let mounts = root.mounts(&pod, container, &mounted, &BTreeMap::new()).unwrap();
         let read = |n: usize, file: &str| std::fs::read_to_string(format!("{}{file}", mounts[n].host_path)).unwrap();
         let seen = [read(0, ""), read(1, "/b"), read(2, "")];
         world.fake.put("m", serde_json::json!({"a": "3", "b": "4"}));
@@ -219,32 +219,32 @@ async fn a_sub_path_of_a_config_map_is_mounted() {
 }
 
 #[tokio::test]
-async fn what_failed_half_way_is_finished_by_the_next_try() {
+async fn a_retry_completes_a_partial_setup() {
     let mut world = World::new();
     let volumes = serde_json::json!([{"name": "d", "emptyDir": {}}, {"name": "m", "emptyDir": {"medium": "Memory"}}]);
     let mut pod = pod(volumes);
     let root = VolumeRoot::open(world.dir.path()).unwrap();
-    let around = Surroundings::default();
+    let downward_values = Surroundings::default();
     for group in [-1, 4711] {
         pod.spec.as_mut().unwrap().security_context =
             Some(serde_json::from_value(serde_json::json!({"fsGroup": group})).unwrap());
-        let outcome = root.set_up(&pod, &around, &world.fake, Some(&mut world.credentials)).await;
-        let Ok(standing) = outcome else { continue };
+        let outcome = root.set_up(&pod, &downward_values, &world.fake, Some(&mut world.credentials)).await;
+        let Ok(mounted) = outcome else { continue };
         for (name, mode) in [("d", 0o2777), ("m", 0o3777)] {
-            let meta = std::fs::metadata(&standing[name].path).unwrap();
+            let meta = std::fs::metadata(&mounted[name].path).unwrap();
             assert_eq!((meta.mode() & 0o7777, meta.gid()), (mode, 4711), "{name}");
         }
         return;
     }
-    panic!("it never stood");
+    panic!("the volume was never set up");
 }
 
 #[test]
-fn an_empty_dir_is_open_from_its_first_moment() {
+fn an_empty_dir_is_world_writable_from_creation() {
     use std::sync::atomic::{AtomicBool, Ordering};
     let (dir, done) = (tempfile::tempdir().unwrap(), AtomicBool::new(false));
     let path = dir.path().join("v");
-    let (pod, source, around) = (Pod::default(), EmptyDirVolumeSource::default(), Surroundings::default());
+    let (pod, source, downward_values) = (Pod::default(), EmptyDirVolumeSource::default(), Surroundings::default());
     let seen = std::thread::scope(|scope| {
         let seen = scope.spawn(|| {
             let mut modes = std::collections::BTreeSet::new();
@@ -254,7 +254,7 @@ fn an_empty_dir_is_open_from_its_first_moment() {
             modes
         });
         for _ in 0..500 {
-            empty_dir::set_up(&path, &pod, &source, &around).unwrap();
+            empty_dir::set_up(&path, &pod, &source, &downward_values).unwrap();
             std::fs::remove_dir(&path).unwrap();
         }
         done.store(true, Ordering::Relaxed);
@@ -264,24 +264,24 @@ fn an_empty_dir_is_open_from_its_first_moment() {
 }
 
 #[tokio::test]
-async fn memory_is_not_more_than_the_pod_may_use() {
+async fn a_tmpfs_is_capped_at_the_pods_memory_limit() {
     let mut world = World::new();
     let sized = |limit: serde_json::Value| serde_json::json!([{"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": limit}}]);
-    let around = Surroundings { node_memory: 64 << 20, ..Surroundings::default() };
-    for (asked, of_pod, has) in [
+    let downward_values = Surroundings { node_memory: 64 << 20, ..Surroundings::default() };
+    for (requested, of_pod, has) in [
         (serde_json::Value::Null, None, 64),
         (serde_json::Value::Null, Some("32Mi"), 32),
         ("8Mi".into(), Some("32Mi"), 8),
         ("512Mi".into(), None, 64),
     ] {
-        let mut pod = pod(sized(asked));
+        let mut pod = pod(sized(requested));
         if let Some(memory) = of_pod {
             pod.spec.as_mut().unwrap().containers[0].resources =
                 Some(serde_json::from_value(serde_json::json!({"limits": {"memory": memory}})).unwrap());
         }
         let root = VolumeRoot::open(world.dir.path()).unwrap();
-        let standing = root.set_up(&pod, &around, &world.fake, Some(&mut world.credentials)).await.unwrap();
-        let stat = nix::sys::statvfs::statvfs(&standing["v"].path).unwrap();
+        let mounted = root.set_up(&pod, &downward_values, &world.fake, Some(&mut world.credentials)).await.unwrap();
+        let stat = nix::sys::statvfs::statvfs(&mounted["v"].path).unwrap();
         assert_eq!(stat.blocks() * stat.fragment_size(), has << 20);
         root.tear_down("u").unwrap();
     }

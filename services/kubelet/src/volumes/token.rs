@@ -36,9 +36,9 @@ impl std::fmt::Debug for Held {
 impl Held {
     /// A token is renewed after 80% of its lifetime, or after 24 hours.
     fn is_due(&self, now: Timestamp) -> bool {
-        let life = self.expires.duration_since(self.requested);
+        let lifetime = self.expires.duration_since(self.requested);
         let age = now.duration_since(self.requested);
-        age > life * 4 / 5 || age > SignedDuration::from_hours(24)
+        age > lifetime * 4 / 5 || age > SignedDuration::from_hours(24)
     }
 }
 
@@ -49,7 +49,7 @@ impl Tokens {
         let now = Timestamp::now();
         let wanted: BTreeSet<Key> = super::needs::tokens(pod).map(key).collect();
         let due = wanted.into_iter().filter(|key| self.held.get(key).is_none_or(|held| held.is_due(now)));
-        let fetched = join_all(due.map(|key| async move { (ask(pod, &key, objects, now).await, key) })).await;
+        let fetched = join_all(due.map(|key| async move { (request_token(pod, &key, objects, now).await, key) })).await;
         self.held.extend(fetched.into_iter().filter_map(|(held, key)| Some((key, held.ok()?))));
     }
 
@@ -66,7 +66,7 @@ impl Tokens {
         if let Some(held) = held.as_ref().filter(|held| !held.is_due(now)) {
             return Ok(held.token.clone());
         }
-        match ask(pod, &key, objects, now).await {
+        match request_token(pod, &key, objects, now).await {
             Ok(new) => {
                 let token = new.token.clone();
                 self.held.insert(key, new);
@@ -94,7 +94,7 @@ fn key(projection: &ServiceAccountTokenProjection) -> Key {
     (projection.audience.clone().unwrap_or_default(), projection.expiration_seconds.unwrap_or(3600))
 }
 
-async fn ask(pod: &Pod, (audience, seconds): &Key, objects: &dyn Objects, now: Timestamp) -> Result<Held> {
+async fn request_token(pod: &Pod, (audience, seconds): &Key, objects: &dyn Objects, now: Timestamp) -> Result<Held> {
     let request = TokenRequestSpec {
         audiences: Some(if audience.is_empty() { Vec::new() } else { vec![audience.clone()] }),
         expiration_seconds: Some(*seconds),

@@ -16,8 +16,8 @@ pub(super) async fn anchors(source: &ClusterTrustBundleProjection, objects: &dyn
         (Some(name), _) => by_name(&bundles, name),
         (None, Some(signer)) => by_signer(&bundles, signer, source)?,
         (None, None) => {
-            let why = "ClusterTrustBundle projection requires either name or signerName to be set";
-            return Err(Error::Pod(why.into()));
+            let reason = "ClusterTrustBundle projection requires either name or signerName to be set";
+            return Err(Error::Pod(reason.into()));
         }
     };
     if wanted.is_empty() && source.optional != Some(true) {
@@ -49,9 +49,9 @@ fn by_signer<'a>(
     signer: &str,
     source: &ClusterTrustBundleProjection,
 ) -> Result<Vec<&'a ClusterTrustBundle>> {
-    let refuse = |error: String| Error::Pod(format!("while parsing label selector: {error}"));
-    let selector = serde_json::to_value(&source.label_selector).map_err(|error| refuse(error.to_string()))?;
-    let selector = Selector::from_label_selector(&selector).map_err(|error| refuse(error.to_string()))?;
+    let invalid = |error: String| Error::Pod(format!("while parsing label selector: {error}"));
+    let selector = serde_json::to_value(&source.label_selector).map_err(|error| invalid(error.to_string()))?;
+    let selector = Selector::from_label_selector(&selector).map_err(|error| invalid(error.to_string()))?;
     let signed = bundles.iter().filter(|bundle| bundle.spec.signer_name.as_deref() == Some(signer));
     Ok(signed.filter(|bundle| selector.matches(&bundle.metadata.labels)).map(|bundle| &**bundle).collect())
 }

@@ -4,7 +4,7 @@ use trireme_kubelet::Error;
 use trireme_kubelet::cri::Cri;
 
 #[tokio::test]
-async fn nobody_there_is_said_in_one_line() {
+async fn an_absent_runtime_is_reported_in_one_line() {
     let error = Cri::connect("unix:///nowhere/containerd.sock").await.unwrap_err();
     let text = error.to_string();
     assert!(matches!(error, Error::Runtime { .. }));
@@ -15,7 +15,7 @@ async fn nobody_there_is_said_in_one_line() {
 }
 
 #[tokio::test]
-async fn someone_else_is_refused() {
+async fn a_non_cri_server_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("other.sock");
     let listener = tokio::net::UnixListener::bind(&socket).unwrap();

@@ -4,5 +4,5 @@
 
 mod cri;
 mod node;
-mod refused;
+mod rejected;
 mod standalone;

@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use trireme_kubelet::cri::Cri;
 
-/// Polls `look` until it returns a value. Panics with `what` after the deadline.
-pub(crate) async fn until<T, F>(what: &str, seconds: u64, mut look: impl FnMut() -> F) -> T
+/// Polls `check` until it returns a value. Panics with `what` after the deadline.
+pub(crate) async fn until<T, F>(what: &str, seconds: u64, mut check: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
 {
     let deadline = Instant::now() + Duration::from_secs(seconds);
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return found;
         }
         assert!(Instant::now() < deadline, "not within {seconds} s: {what}");
@@ -42,8 +42,8 @@ impl Node {
         let id = format!("tk{}-{number}", std::process::id());
         let dir = tempfile::Builder::new().prefix("kubelet-").tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
-        for folder in ["cni", "manifests", "logs"] {
-            std::fs::create_dir_all(path(folder)).unwrap();
+        for subdir in ["cni", "manifests", "logs"] {
+            std::fs::create_dir_all(path(subdir)).unwrap();
         }
         let third = (std::process::id() % 200) as u16 + number;
         let network = serde_json::json!({"cniVersion": "0.4.0", "name": id, "plugins": [{
@@ -185,13 +185,13 @@ conf_dir = "{cni}"
         let _ = kill(Pid::from_raw(self.containerd.id() as i32), Signal::SIGTERM);
         let _ = self.containerd.wait();
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        let mut ours: Vec<&str> = mounts
+        let mut own_mounts: Vec<&str> = mounts
             .lines()
             .filter_map(|line| line.split(' ').nth(1))
             .filter(|point| Path::new(point).starts_with(self.dir.path()))
             .collect();
-        ours.sort_by_key(|point| std::cmp::Reverse(point.len()));
-        for point in ours {
+        own_mounts.sort_by_key(|point| std::cmp::Reverse(point.len()));
+        for point in own_mounts {
             let _ = nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH);
         }
         remove_cgroups(Path::new("/sys/fs/cgroup"), &self.id, 2);

@@ -41,7 +41,7 @@ fn code(url: &str) -> String {
 }
 
 async fn log(run: &ContainerState, text: &str) {
-    until(&format!("the log says {text:?}"), 10, || async {
+    until(&format!("the log contains {text:?}"), 10, || async {
         std::fs::read_to_string(&run.log_path).ok().filter(|log| log.contains(text))
     })
     .await;
@@ -80,8 +80,8 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         let (cri, id) = (cri.clone(), run.id.clone());
         async move {
-            let answer = cri.exec_sync(&id, &words, std::time::Duration::from_secs(10)).await.unwrap();
-            String::from_utf8_lossy(&answer.stdout).into_owned()
+            let response = cri.exec_sync(&id, &words, std::time::Duration::from_secs(10)).await.unwrap();
+            String::from_utf8_lossy(&response.stdout).into_owned()
         }
     };
     assert!(exec(&["/echo", "env"]).await.contains("HELLO=hi-web-node"));
@@ -104,7 +104,7 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
         assert_eq!(code(&format!("https://127.0.0.1:{port}/{path}")), "401", "/{path}");
     }
     let healthz = format!("http://127.0.0.1:{}/healthz", node.healthz_port);
-    until("healthz answers everybody", 10, || async { (code(&healthz) == "200").then_some(()) }).await;
+    until("healthz needs no authentication", 10, || async { (code(&healthz) == "200").then_some(()) }).await;
 
     // After a crash, the restarted kubelet adopts the running containers.
     node.stop_kubelet(Signal::SIGKILL);
@@ -120,7 +120,7 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
     // Removing the manifest removes everything of the Pod.
     node.remove("web");
     until("the Pod is gone", 30, || async { pod(&cri, "web-node").await.is_none().then_some(()) }).await;
-    until("its folders are gone", 10, || async {
+    until("its directories are removed", 10, || async {
         (!node.path("kubelet/pods").join(&uid).exists() && std::fs::read_dir(node.path("logs")).unwrap().count() == 0)
             .then_some(())
     })
@@ -130,7 +130,7 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
 }
 
 #[tokio::test]
-async fn containers_that_fail_are_restarted_with_pauses() {
+async fn failing_containers_are_restarted_with_backoff() {
     let mut node = Node::start().await;
     let cri = Cri::connect(&node.endpoint()).await.unwrap();
     node.put(
@@ -166,7 +166,7 @@ async fn containers_that_fail_are_restarted_with_pauses() {
 }
 
 #[tokio::test]
-async fn what_nobody_wants_any_more_is_stopped_after_a_restart() {
+async fn orphaned_pods_are_stopped_after_a_restart() {
     let mut node = Node::start().await;
     let cri = Cri::connect(&node.endpoint()).await.unwrap();
     let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "lost"}, "spec": {
@@ -179,5 +179,6 @@ async fn what_nobody_wants_any_more_is_stopped_after_a_restart() {
     node.remove("lost");
     node.start_kubelet();
     until("the orphan is gone", 30, || async { pod(&cri, "lost-node").await.is_none().then_some(()) }).await;
-    until("its folder is gone", 10, || async { (!node.path("kubelet/pods").join(&uid).exists()).then_some(()) }).await;
+    until("its directory is removed", 10, || async { (!node.path("kubelet/pods").join(&uid).exists()).then_some(()) })
+        .await;
 }

@@ -99,15 +99,15 @@ impl Entry {
     fn credential(self, secret: (String, String, String)) -> Result<Credential, String> {
         let (mut user, mut password) = (self.username, self.password);
         if !self.auth.is_empty() {
-            let wrong = || "an auth that is not user:password in base64".to_owned();
+            let invalid = || "auth must be base64-encoded user:password".to_owned();
             let engine = if self.auth.trim().ends_with('=') {
                 base64::engine::general_purpose::STANDARD
             } else {
                 base64::engine::general_purpose::STANDARD_NO_PAD
             };
-            let raw = engine.decode(self.auth.trim()).map_err(|_| wrong())?;
-            let text = String::from_utf8(raw).map_err(|_| wrong())?;
-            let (name, secret) = text.split_once(':').ok_or_else(wrong)?;
+            let raw = engine.decode(self.auth.trim()).map_err(|_| invalid())?;
+            let text = String::from_utf8(raw).map_err(|_| invalid())?;
+            let (name, secret) = text.split_once(':').ok_or_else(invalid)?;
             (user, password) = (name.to_owned(), secret.to_owned());
         }
         Ok(Credential { user, password, email: self.email, secret })
@@ -219,7 +219,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_credential_that_fits() {
+    fn the_matching_credential_is_chosen() {
         let auths = serde_json::json!({
             "https://index.docker.io/v1/": {"auth": "aHViOnB3"},
             "r.example:5000": {"username": "u", "password": "p"},
@@ -265,7 +265,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_runtime_decides_by_nothing_but_user_and_password() {
+    fn the_runtime_gets_only_user_and_password() {
         let mut keyring = Keyring::default();
         keyring.add(&secret("n", &serde_json::json!({"r.example:5000": {"auth": "dTpwOnE="}}))).unwrap();
         let auth = keyring.lookup("r.example:5000/x").remove(0).auth();

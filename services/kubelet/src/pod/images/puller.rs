@@ -28,7 +28,7 @@ pub struct Puller {
     cri: Cri,
     objects: Arc<dyn Objects>,
     events: Arc<dyn Events>,
-    at_once: Arc<Semaphore>,
+    parallelism: Arc<Semaphore>,
     records: Arc<Records>,
 }
 
@@ -39,15 +39,15 @@ fn start_error(reason: &str, message: String, retry: Duration) -> StartError {
 const RETRY: Duration = Duration::from_secs(10);
 
 impl Puller {
-    /// At most `at_once` pulls run in parallel. `records` decide which Pods may use an image that is already present.
+    /// At most `parallelism` pulls run in parallel. `records` decide which Pods may use an image that is already present.
     pub fn new(
         cri: Cri,
         objects: Arc<dyn Objects>,
         events: Arc<dyn Events>,
-        at_once: usize,
+        parallelism: usize,
         records: Arc<Records>,
     ) -> Self {
-        Self { cri, objects, events, at_once: Arc::new(Semaphore::new(at_once.max(1))), records }
+        Self { cri, objects, events, parallelism: Arc::new(Semaphore::new(parallelism.max(1))), records }
     }
 
     /// Ensures that a container's image is present, according to its pull policy.
@@ -58,13 +58,13 @@ impl Puller {
         sandbox: &pb::PodSandboxConfig,
         pulls: &mut Pulls,
     ) -> Result<pb::Image, StartError> {
-        let asked = container.image.as_deref().unwrap_or_default();
+        let requested = container.image.as_deref().unwrap_or_default();
         let event =
             |warning, reason, message: String| self.events.pod(pod, Some(&container.name), warning, reason, message);
-        let image = match with_default_tag(asked) {
+        let image = match with_default_tag(requested) {
             Ok(image) => image,
             Err(error) => {
-                let message = format!("Failed to apply default image tag \"{asked}\": {error}");
+                let message = format!("Failed to apply default image tag \"{requested}\": {error}");
                 event(true, "InspectFailed", message.clone());
                 return Err(start_error("InvalidImageName", message, Duration::from_secs(60)));
             }
@@ -76,7 +76,7 @@ impl Puller {
         });
         let absent = || {
             // The same message for an image that the Pod may not use, so as not to reveal that it is present.
-            let message = format!("Container image \"{asked}\" is not present with pull policy of Never");
+            let message = format!("Container image \"{requested}\" is not present with pull policy of Never");
             event(true, "ErrImageNeverPull", message.clone());
             Err(start_error("ErrImageNeverPull", message, RETRY))
         };
@@ -85,19 +85,19 @@ impl Puller {
             match self.cri.image_status(&image).await {
                 Ok(Some(present)) => {
                     let held = self.credentials(pod, &image).await;
-                    let must_pull = self.records.must_pull(asked, &present.id, || held.clone());
+                    let must_pull = self.records.must_pull(requested, &present.id, || held.clone());
                     credentials = Some(held);
                     if must_pull && policy == "Never" {
                         return absent();
                     }
                     if must_pull {
-                        return self.pull(pod, container, (asked, &image), sandbox, pulls, credentials).await;
+                        return self.pull(pod, container, (requested, &image), sandbox, pulls, credentials).await;
                     }
                     event(
                         false,
                         "Pulled",
                         format!(
-                            "Container image \"{asked}\" already present on machine and can be accessed by the pod"
+                            "Container image \"{requested}\" already present on machine and can be accessed by the pod"
                         ),
                     );
                     return Ok(present);
@@ -105,24 +105,24 @@ impl Puller {
                 Ok(None) if policy == "Never" => return absent(),
                 Ok(None) => {}
                 Err(error) => {
-                    let message = format!("Failed to inspect image \"{asked}\": {error}");
+                    let message = format!("Failed to inspect image \"{requested}\": {error}");
                     event(true, "InspectFailed", message.clone());
                     return Err(start_error("ImageInspectError", message, RETRY));
                 }
             }
         }
-        self.pull(pod, container, (asked, &image), sandbox, pulls, credentials).await
+        self.pull(pod, container, (requested, &image), sandbox, pulls, credentials).await
     }
 
     /// The `ImagePullBackOff` error while the backoff lasts. `is_reported` suppresses the event.
     pub fn pause(&self, pod: &Pod, container: &Container, pulls: &Pulls, is_reported: bool) -> Option<StartError> {
-        let asked = container.image.as_deref().unwrap_or_default();
-        let not_yet = pulls.backoffs.check_since_failure(asked, Timestamp::now()).err()?;
-        let mut message = format!("Back-off pulling image \"{asked}\"");
+        let requested = container.image.as_deref().unwrap_or_default();
+        let not_yet = pulls.backoffs.check_since_failure(requested, Timestamp::now()).err()?;
+        let mut message = format!("Back-off pulling image \"{requested}\"");
         if !is_reported {
             self.events.pod(pod, Some(&container.name), false, "BackOff", message.clone());
         }
-        if let Some(last) = pulls.last_errors.get(asked) {
+        if let Some(last) = pulls.last_errors.get(requested) {
             message = format!("{message}: {last}");
         }
         Some(start_error("ImagePullBackOff", message, not_yet.left))
@@ -132,7 +132,7 @@ impl Puller {
         &self,
         pod: &Pod,
         container: &Container,
-        (asked, image): (&str, &str),
+        (requested, image): (&str, &str),
         sandbox: &pb::PodSandboxConfig,
         pulls: &mut Pulls,
         credentials: Option<Vec<Credential>>,
@@ -143,39 +143,39 @@ impl Puller {
             Some(held) => held,
             None => self.credentials(pod, image).await,
         };
-        if let Err(error) = self.records.intend(asked) {
-            let message = format!("Failed to record image pull intent for container image \"{asked}\": {error}");
+        if let Err(error) = self.records.intend(requested) {
+            let message = format!("Failed to record image pull intent for container image \"{requested}\": {error}");
             return Err(start_error("ErrImagePull", message, RETRY));
         }
-        event(false, "Pulling", format!("Pulling image \"{asked}\""));
+        event(false, "Pulling", format!("Pulling image \"{requested}\""));
         let waiting = Instant::now();
-        let permit = self.at_once.acquire().await;
+        let permit = self.parallelism.acquire().await;
         let started = Instant::now();
         let pulled = self.fetch(image, credentials, sandbox).await;
         drop(permit);
         match pulled {
             Ok((pulled, with)) => {
-                self.records.pulled(asked, &pulled.id, with.as_ref());
-                pulls.backoffs.reset(asked);
-                pulls.last_errors.remove(asked);
+                self.records.pulled(requested, &pulled.id, with.as_ref());
+                pulls.backoffs.reset(requested);
+                pulls.last_errors.remove(requested);
                 let millis = |since: Instant| go_duration(Duration::from_millis(since.elapsed().as_millis() as u64));
                 let (took, in_all) = (millis(started), millis(waiting));
                 event(
                     false,
                     "Pulled",
                     format!(
-                        "Successfully pulled image \"{asked}\" in {took} ({in_all} including waiting). Image size: {} bytes.",
+                        "Successfully pulled image \"{requested}\" in {took} ({in_all} including waiting). Image size: {} bytes.",
                         pulled.size
                     ),
                 );
                 Ok(pulled)
             }
             Err(error) => {
-                self.records.failed(asked);
-                event(true, "Failed", format!("Failed to pull image \"{asked}\": {}", error.with_code()));
-                pulls.backoffs.next(asked, Timestamp::now());
-                let (reason, message) = classify(asked, &error);
-                pulls.last_errors.insert(asked.to_owned(), format!("{reason}: {message}"));
+                self.records.failed(requested);
+                event(true, "Failed", format!("Failed to pull image \"{requested}\": {}", error.with_code()));
+                pulls.backoffs.next(requested, Timestamp::now());
+                let (reason, message) = classify(requested, &error);
+                pulls.last_errors.insert(requested.to_owned(), format!("{reason}: {message}"));
                 // The next sync changes the reason to `ImagePullBackOff`.
                 Err(start_error(reason, message, Duration::from_secs(3)))
             }
@@ -241,12 +241,12 @@ impl Puller {
 
 fn classify(image: &str, error: &Error) -> (&'static str, String) {
     let text = error.to_string();
-    for (prefix, words) in [
+    for (prefix, description) in [
         ("RegistryUnavailable", "the registry is unavailable"),
         ("SignatureValidationFailed", "the signature validation failed"),
     ] {
         if let Some(rest) = text.strip_prefix(prefix) {
-            return (prefix, format!("image pull failed for {image} because {words}{rest}"));
+            return (prefix, format!("image pull failed for {image} because {description}{rest}"));
         }
     }
     ("ErrImagePull", error.with_code())
@@ -276,7 +276,7 @@ fn with_default_tag(image: &str) -> Result<String, &'static str> {
 
 impl std::fmt::Debug for Puller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Puller").field("at_once", &self.at_once.available_permits()).finish_non_exhaustive()
+        f.debug_struct("Puller").field("at_once", &self.parallelism.available_permits()).finish_non_exhaustive()
     }
 }
 

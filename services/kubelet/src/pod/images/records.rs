@@ -65,7 +65,7 @@ fn listed(pattern: &str) -> Result<String> {
     let name = pattern.strip_suffix("/*").map_or_else(|| pattern.to_owned(), |start| format!("{start}/"));
     if name.trim() != name || name.contains('*') || matches!(name.as_str(), "" | "/") || without_tag(&name) != name {
         return Err(Error::Config(format!(
-            "preloadedImagesVerificationAllowlist: \"{pattern}\" is no repository, nor one that ends in /*"
+            "preloadedImagesVerificationAllowlist: \"{pattern}\" must be a repository, optionally ending in /*"
         )));
     }
     Ok(name)
@@ -136,8 +136,8 @@ impl Records {
     pub fn open(root: &Path, verification: Verification) -> Result<Self> {
         let [pulling, pulled] = ["pulling", "pulled"].map(|name| root.join("image_manager").join(name));
         for dir in [&pulling, &pulled] {
-            let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-            made.map_err(|error| Error::io("create", dir, error))?;
+            let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+            created.map_err(|error| Error::io("create", dir, error))?;
         }
         Ok(Self { pulling, pulled, verification, running: Mutex::default() })
     }
@@ -146,17 +146,18 @@ impl Records {
     /// images.
     pub fn adopt(&self, images: &[pb::Image]) {
         let _lock = self.running.lock();
-        let begun: Vec<Intent> = all(&self.pulling);
+        let intents: Vec<Intent> = all(&self.pulling);
         let names = |image: &pb::Image| -> HashSet<String> {
             image.repo_tags.iter().chain(&image.repo_digests).cloned().collect()
         };
-        for intent in &begun {
+        for intent in &intents {
             // Upstream compares names as written, but the runtime reports `busybox` as
             // docker.io/library/busybox:latest.
             let full = with_tag(&intent.image);
-            let came = images.iter().find(|image| names(image).contains(&full) || names(image).contains(&intent.image));
-            let kept = came.map_or(Ok(()), |image| self.note(&intent.image, &image.id, None));
-            let outcome = kept.and_then(|()| remove(&self.pulling, &intent.image));
+            let arrived =
+                images.iter().find(|image| names(image).contains(&full) || names(image).contains(&intent.image));
+            let stored = arrived.map_or(Ok(()), |image| self.record_pull(&intent.image, &image.id, None));
+            let outcome = stored.and_then(|()| remove(&self.pulling, &intent.image));
             report(outcome, &intent.image);
         }
         let present: HashSet<&str> = images.iter().map(|image| image.id.as_str()).collect();
@@ -183,7 +184,7 @@ impl Records {
             Some(credential) => Keys { kubernetes_secrets: vec![Key::of(credential)], ..Keys::default() },
             None => Keys { node_pods_accessible: true, ..Keys::default() },
         };
-        match self.note(image, image_ref, Some(keys)) {
+        match self.record_pull(image, image_ref, Some(keys)) {
             Ok(()) => self.over(&mut running, image),
             // The intent stays on disk, so the image still counts as pulled by a kubelet.
             Err(error) => tracing::error!(%error, image, "failed to write image pull record"),
@@ -208,7 +209,7 @@ impl Records {
     /// Whether a Pod with these credentials must pull an image that is present. It must if the record is unreadable.
     pub fn must_pull(&self, image: &str, image_ref: &str, has: impl FnOnce() -> Vec<Credential>) -> bool {
         let _lock = self.running.lock();
-        let (record, begun) = match (read::<Record>(&self.pulled, image_ref), read::<Intent>(&self.pulling, image)) {
+        let (record, intents) = match (read::<Record>(&self.pulled, image_ref), read::<Intent>(&self.pulling, image)) {
             (Ok(record), Ok(intent)) => {
                 (record.filter(|r| r.image_ref == image_ref), intent.is_some_and(|intent| intent.image == image))
             }
@@ -217,7 +218,7 @@ impl Records {
                 return true;
             }
         };
-        if !self.verification.is_wanted(image, record.is_some() || begun) {
+        if !self.verification.is_wanted(image, record.is_some() || intents) {
             return false;
         }
         let Some(known) = record.and_then(|record| record.credential_mapping.get(without_tag(image)).cloned()) else {
@@ -239,14 +240,14 @@ impl Records {
             // Also accept the same credential in another Secret, and the same Secret with a rotated credential.
             if same.is_none_or(|known| known.credential_hash != key.credential_hash) && secrets.len() < MANY {
                 let keys = Keys { kubernetes_secrets: vec![key], ..Keys::default() };
-                report(self.note(image, image_ref, Some(keys)), image);
+                report(self.record_pull(image, image_ref, Some(keys)), image);
             }
             return false;
         }
         true
     }
 
-    fn note(&self, image: &str, image_ref: &str, keys: Option<Keys>) -> Result<()> {
+    fn record_pull(&self, image: &str, image_ref: &str, keys: Option<Keys>) -> Result<()> {
         let known = read::<Record>(&self.pulled, image_ref).unwrap_or_default();
         let mut record = known.clone().unwrap_or_else(|| Record {
             kind: "ImagePulledRecord".into(),
@@ -309,11 +310,11 @@ fn read_at<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 
 fn all<T: DeserializeOwned>(dir: &Path) -> Vec<T> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_ours = |path: &PathBuf| {
+    let is_record_file = |path: &PathBuf| {
         path.extension().is_none() && path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("sha256-"))
     };
     entries
-        .filter(is_ours)
+        .filter(is_record_file)
         .filter_map(|path| {
             read_at(&path).inspect_err(|error| tracing::warn!(%error, "failed to update image pull record")).ok()?
         })
@@ -370,19 +371,19 @@ mod tests {
     #[test]
     fn an_image_pulled_with_a_secret_needs_that_secret() {
         let dir = tempfile::tempdir().unwrap();
-        let ours = records(dir.path(), "");
-        assert!(!ours.must_pull(IMAGE, REF, Vec::new), "preloaded");
-        ours.intend(IMAGE).unwrap();
-        assert!(ours.must_pull(IMAGE, REF, Vec::new), "being pulled");
-        ours.pulled(IMAGE, REF, Some(&credential("a", "p")));
-        for records in [&ours, &records(dir.path(), "")] {
+        let store = records(dir.path(), "");
+        assert!(!store.must_pull(IMAGE, REF, Vec::new), "preloaded");
+        store.intend(IMAGE).unwrap();
+        assert!(store.must_pull(IMAGE, REF, Vec::new), "being pulled");
+        store.pulled(IMAGE, REF, Some(&credential("a", "p")));
+        for records in [&store, &records(dir.path(), "")] {
             assert!(records.must_pull(IMAGE, REF, Vec::new), "without a secret");
             assert!(records.must_pull(IMAGE, REF, || vec![credential("b", "guessed")]));
             assert!(!records.must_pull(IMAGE, REF, || vec![credential("a", "p")]));
             assert!(records.must_pull("other.example/name:1", REF, || vec![credential("a", "p")]), "by another name");
         }
-        assert!(!ours.must_pull(IMAGE, REF, || vec![credential("a", "new")]), "the same Secret with new content");
-        assert!(!ours.must_pull(IMAGE, REF, || vec![credential("b", "new")]), "the same content in another Secret");
+        assert!(!store.must_pull(IMAGE, REF, || vec![credential("a", "new")]), "the same Secret with new content");
+        assert!(!store.must_pull(IMAGE, REF, || vec![credential("b", "new")]), "the same content in another Secret");
         assert!(!records(dir.path(), "NeverVerify").must_pull(IMAGE, REF, Vec::new));
         assert!(!records(dir.path(), "NeverVerifyAllowlistedImages").must_pull(IMAGE, REF, Vec::new));
         assert!(records(dir.path(), "AlwaysVerify").must_pull("x", "sha256:9", Vec::new));
@@ -391,11 +392,11 @@ mod tests {
     #[test]
     fn an_image_pulled_anonymously_is_for_all_pods() {
         let dir = tempfile::tempdir().unwrap();
-        let ours = records(dir.path(), "");
-        ours.pulled(IMAGE, REF, Some(&credential("a", "p")));
-        ours.intend(IMAGE).unwrap();
-        ours.pulled(IMAGE, REF, None);
-        assert!(!ours.must_pull(IMAGE, REF, Vec::new));
+        let store = records(dir.path(), "");
+        store.pulled(IMAGE, REF, Some(&credential("a", "p")));
+        store.intend(IMAGE).unwrap();
+        store.pulled(IMAGE, REF, None);
+        assert!(!store.must_pull(IMAGE, REF, Vec::new));
     }
 
     #[test]
@@ -415,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_are_upstreams() {
+    fn the_file_format_matches_upstream() {
         let dir = tempfile::tempdir().unwrap();
         records(dir.path(), "").pulled(IMAGE, REF, Some(&credential("a", "p")));
         // Name: sha256 of the reference, as upstream's cacheFilename.
@@ -426,10 +427,10 @@ mod tests {
         );
         let value: serde_json::Value = serde_json::from_slice(&std::fs::read(entry.path()).unwrap()).unwrap();
         assert_eq!((&value["kind"], &value["imageRef"]), (&"ImagePulledRecord".into(), &REF.into()));
-        let kept = &value["credentialMapping"]["r.example/private"]["kubernetesSecrets"][0];
-        assert_eq!(kept["namespace"], "a");
+        let stored = &value["credentialMapping"]["r.example/private"]["kubernetesSecrets"][0];
+        assert_eq!(stored["namespace"], "a");
         // sha256 of {"username":"u","password":"p"}.
-        assert_eq!(kept["credentialHash"], HASH);
+        assert_eq!(stored["credentialHash"], HASH);
     }
 
     const HASH: &str = "edbd57ca9372e64eb1c9070ecf3a049ac553596b0529acf034c7a71d4e618e88";

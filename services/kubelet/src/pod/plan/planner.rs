@@ -69,7 +69,7 @@ pub struct SandboxVerdict {
 }
 
 /// Checks the sandboxes of a Pod.
-pub fn judge_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
+pub fn check_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
     let Some(newest) = state.sandboxes.first() else {
         return SandboxVerdict { changed: true, attempt: 0, id: None, message: "no pod sandbox exists" };
     };
@@ -90,9 +90,15 @@ pub fn judge_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
     SandboxVerdict { changed: false, attempt: newest.attempt, id: Some(newest.id.clone()), message: "" }
 }
 
+/// The former name of [`check_sandbox`].
+#[deprecated(note = "renamed to `check_sandbox`")]
+pub fn judge_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
+    check_sandbox(pod, state)
+}
+
 /// Plans the next actions for a Pod that should be running.
 pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
-    let verdict = judge_sandbox(pod, state);
+    let verdict = check_sandbox(pod, state);
     let mut plan = Plan { sandbox_id: verdict.id.clone(), remove: restart::to_remove(pod, state), ..Plan::default() };
     if !plan.remove.is_empty() {
         return plan;
@@ -112,12 +118,12 @@ pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
     if !plan_init(pod, state, probes, &mut plan) || plan.kill_pod {
         return plan;
     }
-    let mut kept = 0;
+    let mut running_count = 0;
     for (index, container) in spec(pod).containers.iter().enumerate() {
         match state.latest(&container.name) {
             Some(latest) if latest.stage == Stage::Running => {
-                let Some(kill) = verdict_on_running(pod, container, latest, probes) else {
-                    kept += 1;
+                let Some(kill) = check_running(pod, container, latest, probes) else {
+                    running_count += 1;
                     continue;
                 };
                 if kill.restart {
@@ -136,7 +142,7 @@ pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
             }
         }
     }
-    if kept == 0 && plan.start.is_empty() {
+    if running_count == 0 && plan.start.is_empty() {
         plan.kill_pod = true;
         plan.start_init.clear();
     }
@@ -169,18 +175,13 @@ fn start_over(pod: &Pod, state: &PodState, attempt: u32, plan: &mut Plan) {
     }
 }
 
-struct RunningVerdict {
+struct KillDecision {
     kill: Kill,
     restart: bool,
 }
 
 /// A running container is stopped when its spec has changed or a probe has failed.
-fn verdict_on_running(
-    pod: &Pod,
-    container: &Container,
-    latest: &ContainerState,
-    probes: &Results,
-) -> Option<RunningVerdict> {
+fn check_running(pod: &Pod, container: &Container, latest: &ContainerState, probes: &Results) -> Option<KillDecision> {
     let name = &container.name;
     let restarts = match container.restart_policy.as_deref() {
         Some(policy) => policy != "Never",
@@ -198,7 +199,7 @@ fn verdict_on_running(
         return None;
     };
     let message = if restart { format!("{message}, will be restarted") } else { message };
-    Some(RunningVerdict { kill: Kill { id: latest.id.clone(), name: name.clone(), message, reason }, restart })
+    Some(KillDecision { kill: Kill { id: latest.id.clone(), name: name.clone(), message, reason }, restart })
 }
 
 fn plan_sidecar_resizes(pod: &Pod, state: &PodState, plan: &mut Plan) {
@@ -216,11 +217,11 @@ fn has_changed(container: &Container, latest: &ContainerState) -> bool {
     latest.annotated.hash.is_some_and(|hash| hash != container_hash(container))
 }
 
-fn kill_unknown(container: &ContainerState, what: &str) -> Kill {
+fn kill_unknown(container: &ContainerState, subject: &str) -> Kill {
     Kill {
         id: container.id.clone(),
         name: container.name.clone(),
-        message: format!("{what} is in \"unknown\" state, try killing it before restart"),
+        message: format!("{subject} is in \"unknown\" state, try killing it before restart"),
         reason: KillReason::Other,
     }
 }
@@ -291,7 +292,7 @@ fn init_restarts(pod: &Pod, container: &Container, current: &ContainerState, sta
     restart::is_due(pod, container, state)
 }
 
-#[allow(clippy::too_many_arguments, reason = "one loop body with a name; its state is the loop's")]
+#[allow(clippy::too_many_arguments, reason = "an extracted loop body that shares the loop's state")]
 fn plan_sidecar(
     index: usize,
     last: usize,

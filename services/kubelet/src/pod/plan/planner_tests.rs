@@ -90,7 +90,7 @@ fn restart_policies() {
 }
 
 #[test]
-fn a_pod_that_is_done_is_stopped() {
+fn a_finished_pod_is_stopped() {
     let done = state(vec![run("a", Stage::Exited, 0), run("b", Stage::Exited, 0)]);
     let plan = planned(&two("OnFailure"), &done);
     assert!(plan.kill_pod && plan.create_sandbox.is_none() && plan.start.is_empty());
@@ -113,12 +113,12 @@ fn unusable_sandboxes_are_detected() {
     let pod = two("Always");
     let mut doubled = state(Vec::new());
     doubled.sandboxes.insert(0, sandbox(1, true));
-    let verdict = judge_sandbox(&pod, &doubled);
+    let verdict = check_sandbox(&pod, &doubled);
     assert!(verdict.changed);
     assert_eq!(verdict.message, "multiple pod sandboxes are ready and need to be reconciled");
     let mut without_ip = state(Vec::new());
     without_ip.sandboxes[0].ips.clear();
-    assert_eq!(judge_sandbox(&pod, &without_ip).message, "pod sandbox has no IP address");
+    assert_eq!(check_sandbox(&pod, &without_ip).message, "pod sandbox has no IP address");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// The longest file name.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_LENGTH: usize = 255;
 const SUFFIX: &str = ".log";
 
 /// Links a log into the directory where log collectors look.
@@ -25,12 +25,12 @@ pub(in crate::pod) fn link_log(links: &Path, pod: &Pod, container: &str, id: &st
 
 fn link(links: &Path, pod: &Pod, container: &str, id: &str) -> PathBuf {
     let mut name = format!("{}_{}_{container}-{id}", view::name(pod), view::namespace(pod));
-    name.truncate(name.floor_char_boundary(LONGEST_NAME - SUFFIX.len()));
+    name.truncate(name.floor_char_boundary(MAX_NAME_LENGTH - SUFFIX.len()));
     links.join(name + SUFFIX)
 }
 
 /// The directories of these files.
-pub(in crate::pod) struct Places<'a> {
+pub(in crate::pod) struct Directories<'a> {
     /// The directory of log links, if there is one.
     pub(in crate::pod) links: Option<&'a Path>,
     /// The root of all Pods' logs.
@@ -40,15 +40,15 @@ pub(in crate::pod) struct Places<'a> {
 }
 
 /// All files of one container.
-pub(in crate::pod) fn of_container(places: &Places<'_>, pod: &Pod, run: &ContainerState) -> Vec<PathBuf> {
+pub(in crate::pod) fn of_container(directories: &Directories<'_>, pod: &Pod, run: &ContainerState) -> Vec<PathBuf> {
     let log = Path::new(&run.log_path);
     let mut files = Vec::new();
-    files.extend(places.links.map(|links| link(links, pod, &run.name, &run.id)));
-    if log.starts_with(places.logs) {
+    files.extend(directories.links.map(|links| link(links, pod, &run.name, &run.id)));
+    if log.starts_with(directories.logs) {
         files.extend(log_rotation::set_aside(log));
         files.push(log.to_owned());
     }
-    files.extend(termination::file(places.pod, run));
+    files.extend(termination::file(directories.pod, run));
     files
 }
 
@@ -101,26 +101,26 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_a_container_go_with_it() {
+    fn files_are_removed_with_their_container() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
-        let places = Places { links: Some(&path("links")), logs: &path("logs"), pod: &path("pods/u") };
-        for folder in ["links", "logs/n_a_u/c", "pods/u/containers/c"] {
-            fs::create_dir_all(path(folder)).unwrap();
+        let directories = Directories { links: Some(&path("links")), logs: &path("logs"), pod: &path("pods/u") };
+        for subdir in ["links", "logs/n_a_u/c", "pods/u/containers/c"] {
+            fs::create_dir_all(path(subdir)).unwrap();
         }
-        let mut run = termination::ended(&[]).containers.remove(0);
+        let mut run = termination::terminated(&[]).containers.remove(0);
         for attempt in ["0", "1"] {
             run.id = attempt.into();
             let log = path("logs/n_a_u/c").join(format!("{attempt}.log"));
-            let words = path("pods/u/containers/c").join(attempt);
-            for file in [&log, &words, &log.with_extension("log.20260101-000000")] {
+            let message_file = path("pods/u/containers/c").join(attempt);
+            for file in [&log, &message_file, &log.with_extension("log.20260101-000000")] {
                 fs::write(file, "x").unwrap();
             }
-            link_log(places.links.unwrap(), &pod("a"), "c", attempt, &log).unwrap();
+            link_log(directories.links.unwrap(), &pod("a"), "c", attempt, &log).unwrap();
             run.log_path = log.to_string_lossy().into_owned();
-            run.mounts = vec![("/dev/termination-log".into(), words.to_string_lossy().into_owned())];
+            run.mounts = vec![("/dev/termination-log".into(), message_file.to_string_lossy().into_owned())];
             if attempt == "0" {
-                remove(&of_container(&places, &pod("a"), &run));
+                remove(&of_container(&directories, &pod("a"), &run));
             }
         }
         assert_eq!(names(&path("logs/n_a_u/c")), ["1.log", "1.log.20260101-000000"]);
@@ -130,11 +130,11 @@ mod tests {
         );
         // A log outside the Pod log directory does not belong to the kubelet.
         run.log_path = "/var/log/syslog".into();
-        assert!(!of_container(&places, &pod("a"), &run).contains(&"/var/log/syslog".into()));
+        assert!(!of_container(&directories, &pod("a"), &run).contains(&"/var/log/syslog".into()));
     }
 
     #[test]
-    fn links_go_with_their_pod() {
+    fn links_are_removed_with_their_pod() {
         let dir = tempfile::tempdir().unwrap();
         let links = dir.path().join("containers");
         for name in ["a", "b"] {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_link_is_cut_as_upstream_cuts_it() {
+    fn link_names_are_truncated_as_upstream() {
         let dir = tempfile::tempdir().unwrap();
         link_log(dir.path(), &pod(&"p".repeat(253)), "c", &"f".repeat(64), Path::new("/log")).unwrap();
         assert_eq!(names(dir.path()), [format!("{}{SUFFIX}", &format!("{}_n_c-", "p".repeat(253))[..251])]);

@@ -1,6 +1,6 @@
 //! Removes a Pod's dead containers, sandboxes and logs.
 
-use super::container_files::{self, Places};
+use super::container_files::{self, Directories};
 use crate::blocking;
 use crate::cri::state::{PodState, Stage};
 use crate::error::{Error, Result};
@@ -12,30 +12,31 @@ use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-/// The newest dead container of a name is kept for its logs and exit code, and so is the one before a running one.
+/// The newest dead container of each name is retained for its logs and exit code, as is the predecessor of a running one.
 const KEEP: usize = 2;
 
 /// Removes old attempts of containers with their files, and sandboxes that were replaced and hold nothing.
 pub(in crate::pod) async fn old_attempts(host: &Host, pod: &Pod, state: &PodState) -> Result<()> {
     let (cri, dir) = (&host.cri, host.volumes.pod_dir(view::uid(pod)));
     let config = &host.config;
-    let places = Places { links: config.container_log_links.as_deref(), logs: &config.pod_log_dir, pod: &dir };
+    let directories =
+        Directories { links: config.container_log_links.as_deref(), logs: &config.pod_log_dir, pod: &dir };
     let mut seen: HashMap<&str, usize> = HashMap::new();
-    let mut kept_sandboxes = HashSet::new();
+    let mut retained_sandboxes = HashSet::new();
     for run in &state.containers {
         let count = seen.entry(run.name.as_str()).or_default();
         *count += 1;
         if *count > KEEP && matches!(run.stage, Stage::Exited | Stage::Created) {
             ignore_missing(cri.remove_container(&run.id).await)?;
-            let files = container_files::of_container(&places, pod, run);
+            let files = container_files::of_container(&directories, pod, run);
             let removed = tokio::task::spawn_blocking(move || container_files::remove(&files)).await;
             removed.map_err(|error| Error::Pod(format!("failed to remove a container's files: {error}")))?;
         } else {
-            kept_sandboxes.insert(run.sandbox_id.as_str());
+            retained_sandboxes.insert(run.sandbox_id.as_str());
         }
     }
     for sandbox in state.sandboxes.iter().skip(1) {
-        if !sandbox.ready && !kept_sandboxes.contains(sandbox.id.as_str()) {
+        if !sandbox.ready && !retained_sandboxes.contains(sandbox.id.as_str()) {
             ignore_missing(cri.remove_pod_sandbox(&sandbox.id).await)?;
         }
     }

@@ -22,15 +22,15 @@ pub(in crate::pod) async fn run(
     if let Some(exec) = &handler.exec {
         let command = exec.command.clone().unwrap_or_default();
         return match cri.exec_sync(container_id, &command, Duration::ZERO).await {
-            Ok(answer) if answer.exit_code == 0 => Ok(()),
-            Ok(answer) => Err(format!(
+            Ok(response) if response.exit_code == 0 => Ok(()),
+            Ok(response) => Err(format!(
                 "Exec lifecycle hook ({command:?}) for Container \"{}\" failed - error: command '{}' exited with {}: {}{}, message: \"{}\"",
                 container.name,
                 command.join(" "),
-                answer.exit_code,
-                String::from_utf8_lossy(&answer.stdout),
-                String::from_utf8_lossy(&answer.stderr),
-                String::from_utf8_lossy(&answer.stdout),
+                response.exit_code,
+                String::from_utf8_lossy(&response.stdout),
+                String::from_utf8_lossy(&response.stderr),
+                String::from_utf8_lossy(&response.stdout),
             )),
             Err(error) => Err(error.to_string()),
         };

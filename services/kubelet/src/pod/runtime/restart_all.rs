@@ -1,6 +1,6 @@
 //! The restart rule action `RestartAllContainers`: empties the sandbox, so that the Pod starts over in it.
 
-use super::container_files::{self, Places};
+use super::container_files::{self, Directories};
 use super::kill;
 use crate::blocking;
 use crate::cri::state::{ContainerState, PodState};
@@ -35,8 +35,9 @@ pub(in crate::pod) async fn reset(host: &Host, pod: &Pod, state: &PodState, ids:
 /// The newest log of a container stays until the next reset, because its name holds the restart count.
 fn obsolete_files(host: &Host, pod: &Pod, state: &PodState, run: &ContainerState) -> Vec<PathBuf> {
     let (config, dir) = (&host.config, host.volumes.pod_dir(view::uid(pod)));
-    let places = Places { links: config.container_log_links.as_deref(), logs: &config.pod_log_dir, pod: &dir };
-    let mut files = container_files::of_container(&places, pod, run);
+    let directories =
+        Directories { links: config.container_log_links.as_deref(), logs: &config.pod_log_dir, pod: &dir };
+    let mut files = container_files::of_container(&directories, pod, run);
     if state.latest(&run.name) == Some(run) {
         files.retain(|file| file.as_os_str() != run.log_path.as_str());
     }

@@ -45,11 +45,11 @@ pub(in crate::pod) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Resu
 
 /// The reason and message of the event, if the Pod cannot get a sandbox yet.
 fn obstacle(host: &Host, pod: &Pod) -> Option<(&'static str, String)> {
-    if let Some(why) = sandbox::unsupported_claim(pod) {
-        return Some(("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {why}")));
+    if let Some(reason) = sandbox::unsupported_claim(pod) {
+        return Some(("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {reason}")));
     }
-    let why = host.network.borrow().clone().err().filter(|_| !view::host_network(pod))?;
-    Some(("NetworkNotReady", format!("network is not ready: {why}")))
+    let reason = host.network.borrow().clone().err().filter(|_| !view::host_network(pod))?;
+    Some(("NetworkNotReady", format!("network is not ready: {reason}")))
 }
 
 async fn run(host: &Host, pod: &Pod, attempt: u32) -> Result<(String, pb::PodSandboxConfig)> {

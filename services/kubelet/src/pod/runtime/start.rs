@@ -48,19 +48,22 @@ pub(in crate::pod) async fn start(
         None => container::restart_count_from_logs(&logs),
     };
     let config = build(host, pod, (role, container), sandbox, state, volumes, &images, restart_count).await;
-    let config = config.map_err(|error| refuse(host, pod, container, "CreateContainerConfigError", &error))?;
+    let config = config.map_err(|error| start_error(host, pod, container, "CreateContainerConfigError", &error))?;
     std::fs::create_dir_all(&logs)
         .map_err(|error| Error::io("create", &logs, error))
-        .map_err(|error| refuse(host, pod, container, "CreateContainerConfigError", &error))?;
+        .map_err(|error| start_error(host, pod, container, "CreateContainerConfigError", &error))?;
     let id = host
         .cri
         .create_container(&sandbox.id, config, sandbox.config.clone())
         .await
-        .map_err(|error| refuse(host, pod, container, "CreateContainerError", &error))?;
+        .map_err(|error| start_error(host, pod, container, "CreateContainerError", &error))?;
     let event = |reason, message: &str| host.api.events.pod(pod, Some(&container.name), false, reason, message.into());
     event("Created", "Container created");
     let uninterrupted = starting.lock().await;
-    host.cri.start_container(&id).await.map_err(|error| refuse(host, pod, container, "RunContainerError", &error))?;
+    host.cri
+        .start_container(&id)
+        .await
+        .map_err(|error| start_error(host, pod, container, "RunContainerError", &error))?;
     drop(uninterrupted);
     event("Started", "Container started");
     if let Some(links) = &host.config.container_log_links {
@@ -83,7 +86,7 @@ async fn pull_images(
     let mut mounted = Vec::new();
     for volume in image_volumes::to_pull(pod, container) {
         image_volumes::check_runtime(host.cri.identity())
-            .map_err(|error| refuse(host, pod, container, "CreateContainerConfigError", &error))?;
+            .map_err(|error| start_error(host, pod, container, "CreateContainerConfigError", &error))?;
         let image = host.puller.ensure(pod, &volume, &sandbox.config, pulls).await.inspect_err(report)?;
         mounted.push((volume.image.unwrap_or_default(), image.id));
     }
@@ -91,16 +94,16 @@ async fn pull_images(
     Ok(Images { own, mounted })
 }
 
-fn failed(host: &Host, pod: &Pod, container: &Container, why: &str) {
-    host.api.events.pod(pod, Some(&container.name), true, "Failed", format!("Error: {why}"));
+fn failed(host: &Host, pod: &Pod, container: &Container, reason: &str) {
+    host.api.events.pod(pod, Some(&container.name), true, "Failed", format!("Error: {reason}"));
 }
 
-fn refuse(host: &Host, pod: &Pod, container: &Container, reason: &str, error: &Error) -> StartError {
+fn start_error(host: &Host, pod: &Pod, container: &Container, reason: &str, error: &Error) -> StartError {
     failed(host, pod, container, &error.to_string());
     StartError { failure: StartFailure { reason: reason.into(), message: error.to_string() }, retry: RETRY }
 }
 
-#[allow(clippy::too_many_arguments, reason = "all that a container is made of, once")]
+#[allow(clippy::too_many_arguments, reason = "the inputs of a container config, with a single caller")]
 async fn build(
     host: &Host,
     pod: &Pod,
@@ -111,9 +114,9 @@ async fn build(
     images: &Images,
     restart_count: u32,
 ) -> Result<pb::ContainerConfig, Error> {
-    let around = host.surroundings(&sandbox.ips);
+    let downward_values = host.surroundings(&sandbox.ips);
     let services = host.services().await;
-    let env = env::make_with_volumes(pod, container, &around, &*host.api.objects, &services, volumes).await?;
+    let env = env::make_with_volumes(pod, container, &downward_values, &*host.api.objects, &services, volumes).await?;
     let mut mounts = {
         let root = host.volumes.clone();
         let (pod, container, volumes, env) = (pod.clone(), container.clone(), volumes.clone(), env.clone());

@@ -78,11 +78,11 @@ impl Resolver {
     /// Host name and domain of a Pod.
     pub fn hostname(&self, pod: &Pod) -> Result<(String, String)> {
         let spec = spec(pod);
-        let check = |what: &str, value: &str, complaints: Vec<String>| {
-            if complaints.is_empty() {
+        let check = |field: &str, value: &str, errors: Vec<String>| {
+            if errors.is_empty() {
                 return Ok(());
             }
-            Err(Error::Pod(format!("pod {what} \"{value}\" is not a valid DNS label: {}", complaints.join(";"))))
+            Err(Error::Pod(format!("pod {field} \"{value}\" is not a valid DNS label: {}", errors.join(";"))))
         };
         if let Some(name) = spec.hostname_override.as_deref() {
             return Ok((truncate(name), String::new()));

@@ -24,7 +24,7 @@ pub struct Surroundings {
 }
 
 /// A field by its path.
-pub fn field(pod: &Pod, selector: &ObjectFieldSelector, around: &Surroundings) -> Result<String> {
+pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &Surroundings) -> Result<String> {
     let meta = &pod.metadata;
     let path = selector.field_path.as_str();
     let keyed = |map: Option<&BTreeMap<String, String>>, key: &str| {
@@ -45,10 +45,10 @@ pub fn field(pod: &Pod, selector: &ObjectFieldSelector, around: &Surroundings) -
         "metadata.annotations" => Ok(lines(meta.annotations.as_ref())),
         "spec.nodeName" => owned(spec(pod).node_name.as_deref()),
         "spec.serviceAccountName" => owned(spec(pod).service_account_name.as_deref()),
-        "status.hostIP" => owned(around.node_ips.first().map(String::as_str)),
-        "status.hostIPs" => Ok(around.node_ips.join(",")),
-        "status.podIP" => owned(around.pod_ips.first().map(String::as_str)),
-        "status.podIPs" => Ok(around.pod_ips.join(",")),
+        "status.hostIP" => owned(downward_values.node_ips.first().map(String::as_str)),
+        "status.hostIPs" => Ok(downward_values.node_ips.join(",")),
+        "status.podIP" => owned(downward_values.pod_ips.first().map(String::as_str)),
+        "status.podIPs" => Ok(downward_values.pod_ips.join(",")),
         other => Err(Error::Pod(format!("unsupported fieldPath: {other}"))),
     }
 }
@@ -68,7 +68,7 @@ pub fn resource(
     pod: &Pod,
     container: &Container,
     selector: &ResourceFieldSelector,
-    around: &Surroundings,
+    downward_values: &Surroundings,
 ) -> Result<String> {
     let named = selector.container_name.as_deref().filter(|name| !name.is_empty());
     let found;
@@ -96,10 +96,10 @@ pub fn resource(
     let cpu_limit = positive(milli(limits, "cpu")).or(positive(milli(pod_limits, "cpu")));
     let memory_limit = positive(whole(limits, "memory")).or(positive(whole(pod_limits, "memory")));
     let value = match selector.resource.as_str() {
-        "limits.cpu" => cpu(cpu_limit.unwrap_or(around.node_milli_cpu)),
-        "limits.memory" => bytes(memory_limit.unwrap_or(around.node_memory)),
+        "limits.cpu" => cpu(cpu_limit.unwrap_or(downward_values.node_milli_cpu)),
+        "limits.memory" => bytes(memory_limit.unwrap_or(downward_values.node_memory)),
         "limits.ephemeral-storage" => {
-            bytes(positive(whole(limits, "ephemeral-storage")).unwrap_or(around.node_storage))
+            bytes(positive(whole(limits, "ephemeral-storage")).unwrap_or(downward_values.node_storage))
         }
         "requests.cpu" => cpu(milli(requests, "cpu").unwrap_or_default()),
         "requests.memory" => bytes(whole(requests, "memory").unwrap_or_default()),
@@ -173,7 +173,7 @@ mod tests {
     fn resources_are_rounded_up_and_defaulted() {
         let pod = pod();
         let container = &pod.spec.as_ref().unwrap().containers[0];
-        let around = Surroundings { node_memory: 4096, ..Default::default() };
+        let downward_values = Surroundings { node_memory: 4096, ..Default::default() };
         for (name, divisor, value) in [
             ("limits.cpu", None, "2"),
             ("limits.cpu", Some("0"), "2"),
@@ -189,7 +189,7 @@ mod tests {
                 divisor: divisor.map(|d: &str| k8s_openapi::apimachinery::pkg::api::resource::Quantity(d.into())),
                 container_name: None,
             };
-            assert_eq!(resource(&pod, container, &selector, &around).unwrap(), value, "{name}");
+            assert_eq!(resource(&pod, container, &selector, &downward_values).unwrap(), value, "{name}");
         }
     }
 }

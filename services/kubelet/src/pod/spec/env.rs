@@ -19,18 +19,18 @@ pub type Env = BTreeMap<String, String>;
 pub async fn make(
     pod: &Pod,
     container: &Container,
-    around: &Surroundings,
+    downward_values: &Surroundings,
     objects: &dyn Objects,
     services: &[Arc<Service>],
 ) -> Result<Env> {
-    make_with_volumes(pod, container, around, objects, services, &Volumes::new()).await
+    make_with_volumes(pod, container, downward_values, objects, services, &Volumes::new()).await
 }
 
 /// Builds the environment: `envFrom`, then `env`, then the Service variables that neither has set.
 pub async fn make_with_volumes(
     pod: &Pod,
     container: &Container,
-    around: &Surroundings,
+    downward_values: &Surroundings,
     objects: &dyn Objects,
     services: &[Arc<Service>],
     volumes: &Volumes,
@@ -59,7 +59,7 @@ pub async fn make_with_volumes(
         let value = if !literal.is_empty() {
             expand(literal, |name| env.get(name).or_else(|| of_services.get(name)).cloned())
         } else if let Some(source) = &variable.value_from {
-            match lookups.resolve(pod, container, source, around).await? {
+            match lookups.resolve(pod, container, source, downward_values).await? {
                 Some(value) => value,
                 None => continue,
             }
@@ -124,13 +124,13 @@ impl Lookups<'_> {
         pod: &Pod,
         container: &Container,
         source: &EnvVarSource,
-        around: &Surroundings,
+        downward_values: &Surroundings,
     ) -> Result<Option<String>> {
         if let Some(selector) = &source.field_ref {
-            return downward::field(pod, selector, around).map(Some);
+            return downward::field(pod, selector, downward_values).map(Some);
         }
         if let Some(selector) = &source.resource_field_ref {
-            return downward::resource(pod, container, selector, around).map(Some);
+            return downward::resource(pod, container, selector, downward_values).map(Some);
         }
         if let Some(selector) = &source.config_map_key_ref {
             let optional = selector.optional == Some(true);

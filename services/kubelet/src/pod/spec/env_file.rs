@@ -23,7 +23,7 @@ pub(super) fn lookup(volume: &Path, selector: &FileKeySelector) -> Result<Option
         Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Error::Pod(format!("couldn't parse env file {file}: {error}"))),
     };
-    match find(&text, key).map_err(|why| Error::Pod(format!("couldn't parse env file {file}: {why}")))? {
+    match find(&text, key).map_err(|reason| Error::Pod(format!("couldn't parse env file {file}: {reason}")))? {
         "" if optional => Ok(None),
         "" => Err(Error::Pod(format!("environment variable key \"{key}\" not found in file {file}"))),
         value => Ok(Some(value.to_owned())),
@@ -53,9 +53,9 @@ fn find<'a>(text: &'a str, key: &str) -> Result<&'a str, String> {
     while !rest.is_empty() {
         rest = rest.trim_start_matches(BLANK);
         let entry = rest;
-        let invalid = |why: &str| {
+        let invalid = |reason: &str| {
             let line = text[..text.len() - entry.len()].matches('\n').count() + 1;
-            format!("invalid environment variable format at line {line}: {why}")
+            format!("invalid environment variable format at line {line}: {reason}")
         };
         let line;
         (line, rest) = split_line(entry);
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn syntax_errors_give_the_line() {
-        for (line, why) in [
+        for (line, reason) in [
             ("B", "missing '='"),
             ("='1'", "empty variable name"),
             ("B ='1'", "whitespace before '=' is not allowed"),
@@ -119,7 +119,7 @@ mod tests {
             ("B='1' 2", "unexpected content after closing quote"),
         ] {
             let error = find(&format!("A='1'\n{line}\n"), "B").unwrap_err();
-            assert_eq!(error, format!("invalid environment variable format at line 2: {why}"));
+            assert_eq!(error, format!("invalid environment variable format at line 2: {reason}"));
         }
     }
 

@@ -40,8 +40,8 @@ async fn of(container: serde_json::Value) -> Result<Env> {
         Arc::new(serde_json::from_value(json!({"metadata": {"name": "headless", "namespace": "n"},
             "spec": {"clusterIP": "None", "ports": [{"port": 1}]}})).unwrap()),
     ];
-    let around = Surroundings { pod_ips: vec!["1.2.3.4".into()], ..Surroundings::default() };
-    make(&pod, &pod.spec.as_ref().unwrap().containers[0], &around, &Fake, &services).await
+    let downward_values = Surroundings { pod_ips: vec!["1.2.3.4".into()], ..Surroundings::default() };
+    make(&pod, &pod.spec.as_ref().unwrap().containers[0], &downward_values, &Fake, &services).await
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn sources_and_order() {
         ]}))
     .await
     .unwrap();
-    assert_eq!(env["B"], "1-v-10.96.0.7-$(LATER)", "only what stands before is known");
+    assert_eq!(env["B"], "1-v-10.96.0.7-$(LATER)", "only earlier variables are expanded");
     assert_eq!((env["IP"].as_str(), env["NODE"].as_str(), env["S"].as_str()), ("1.2.3.4", "node", "s3cret"));
     assert_eq!(env["M_B"], "from-map");
     assert!(!env.contains_key("OPT"));

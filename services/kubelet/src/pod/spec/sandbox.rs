@@ -50,12 +50,12 @@ pub(in crate::pod) fn unsupported_claim(pod: &Pod) -> Option<String> {
 }
 
 /// The sandbox of a Pod.
-pub fn config(pod: &Pod, attempt: u32, place: &NodeSettings) -> Result<pb::PodSandboxConfig> {
+pub fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSandboxConfig> {
     let spec = spec(pod);
     let host_network = view::host_network(pod);
     let hostname = match spec.set_hostname_as_fqdn {
-        Some(true) if !place.domain.is_empty() => format!("{}.{}", place.hostname, place.domain),
-        _ => place.hostname.clone(),
+        Some(true) if !node.domain.is_empty() => format!("{}.{}", node.hostname, node.domain),
+        _ => node.hostname.clone(),
     };
     if hostname.len() > MAX_HOSTNAME && !host_network {
         return Err(Error::Pod(format!(
@@ -75,15 +75,15 @@ pub fn config(pod: &Pod, attempt: u32, place: &NodeSettings) -> Result<pb::PodSa
             attempt,
         }),
         hostname: if host_network { String::new() } else { hostname },
-        log_directory: place.log_directory.to_string_lossy().into_owned(),
-        dns_config: Some(place.dns.clone()),
+        log_directory: node.log_directory.to_string_lossy().into_owned(),
+        dns_config: Some(node.dns.clone()),
         port_mappings: if host_network { Vec::new() } else { port_mappings(pod) },
         labels: names::sandbox_labels(pod),
         annotations: names::sandbox_annotations(pod),
         linux: Some(pb::LinuxPodSandboxConfig {
-            cgroup_parent: place.cgroup_parent.clone(),
+            cgroup_parent: node.cgroup_parent.clone(),
             security_context: Some(pb::LinuxSandboxSecurityContext {
-                namespace_options: Some(security::namespaces_in(pod, place.user_namespace.as_ref())?),
+                namespace_options: Some(security::namespaces_in(pod, node.user_namespace.as_ref())?),
                 selinux_options: context.se_linux_options.map(security::selinux),
                 run_as_user: context.run_as_user.map(|value| pb::Int64Value { value }),
                 run_as_group: context.run_as_group.map(|value| pb::Int64Value { value }),

@@ -106,28 +106,28 @@ fn apparmor(pod: &Pod, container: &Container) -> Result<(Option<pb::SecurityProf
 
 /// Applies `recursiveReadOnly`. `mounts` must begin with the container's volumeMounts, in their order.
 pub fn read_only_below(container: &Container, mounts: &mut [pb::Mount], is_supported: bool) -> Result<()> {
-    for (asked, mount) in container.volume_mounts.iter().flatten().zip(mounts) {
-        let mode = match asked.recursive_read_only.as_deref() {
+    for (requested, mount) in container.volume_mounts.iter().flatten().zip(mounts) {
+        let mode = match requested.recursive_read_only.as_deref() {
             None | Some("" | "Disabled") => continue,
             Some(mode) => mode,
         };
-        let wrong = |why: String| {
-            let of = format!("volume \"{}\" requested recursive read-only mode", asked.name);
-            Err(Error::Pod(format!("failed to resolve recursive read-only mode: {of}, but it is {why}")))
+        let invalid = |reason: String| {
+            let of = format!("volume \"{}\" requested recursive read-only mode", requested.name);
+            Err(Error::Pod(format!("failed to resolve recursive read-only mode: {of}, but it is {reason}")))
         };
-        if asked.read_only != Some(true) {
-            return wrong("not read-only".into());
+        if requested.read_only != Some(true) {
+            return invalid("not read-only".into());
         }
-        if let Some(propagation) = asked.mount_propagation.as_deref().filter(|mode| *mode != "None") {
-            return wrong(format!("not compatible with propagation \"{propagation}\""));
+        if let Some(propagation) = requested.mount_propagation.as_deref().filter(|mode| *mode != "None") {
+            return invalid(format!("not compatible with propagation \"{propagation}\""));
         }
         mount.recursive_read_only = match (mode, is_supported) {
             ("IfPossible", _) => is_supported,
             ("Enabled", true) => true,
-            ("Enabled", false) => return wrong("not supported by the runtime".into()),
+            ("Enabled", false) => return invalid("not supported by the runtime".into()),
             (other, _) => {
-                let why = format!("unknown recursive read-only mode \"{other}\"");
-                return Err(Error::Pod(format!("failed to resolve recursive read-only mode: {why}")));
+                let reason = format!("unknown recursive read-only mode \"{other}\"");
+                return Err(Error::Pod(format!("failed to resolve recursive read-only mode: {reason}")));
             }
         };
     }
@@ -164,7 +164,7 @@ pub(super) fn context_in(
     let of_pod = spec(pod).security_context.clone().unwrap_or_default();
     let own = container.security_context.clone().unwrap_or_default();
     let run_as_user = own.run_as_user.or(of_pod.run_as_user);
-    refuse_root(pod, container, own.run_as_non_root.or(of_pod.run_as_non_root), run_as_user, user)?;
+    verify_non_root(pod, container, own.run_as_non_root.or(of_pod.run_as_non_root), run_as_user, user)?;
     let privileged = own.privileged.unwrap_or_default();
     let profile = own.seccomp_profile.as_ref().or(of_pod.seccomp_profile.as_ref());
     let unmasked = own.proc_mount.as_deref() == Some("Unmasked");
@@ -216,7 +216,7 @@ const MASKED: [&str; 13] = [
 /// Paths that are read-only unless `procMount` is `Unmasked`.
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-fn refuse_root(
+fn verify_non_root(
     pod: &Pod,
     container: &Container,
     non_root: Option<bool>,
@@ -226,14 +226,14 @@ fn refuse_root(
     if non_root != Some(true) {
         return Ok(());
     }
-    let place = format!("(pod: \"{}\", container: {})", view::formatted(pod), container.name);
+    let location = format!("(pod: \"{}\", container: {})", view::formatted(pod), container.name);
     match (run_as_user, user.uid) {
-        (Some(0), _) => Err(Error::Pod(format!("container's runAsUser breaks non-root policy {place}"))),
+        (Some(0), _) => Err(Error::Pod(format!("container's runAsUser breaks non-root policy {location}"))),
         (Some(_), _) => Ok(()),
-        (None, Some(0)) => Err(Error::Pod(format!("container has runAsNonRoot and image will run as root {place}"))),
+        (None, Some(0)) => Err(Error::Pod(format!("container has runAsNonRoot and image will run as root {location}"))),
         (None, Some(_)) => Ok(()),
         (None, None) => Err(Error::Pod(format!(
-            "container has runAsNonRoot and image has non-numeric user ({}), cannot verify user is non-root {place}",
+            "container has runAsNonRoot and image has non-numeric user ({}), cannot verify user is non-root {location}",
             user.name
         ))),
     }
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn root_is_refused_where_it_must_be() {
+    fn run_as_non_root_is_enforced() {
         let strict = pod(serde_json::json!({"runAsNonRoot": true}), serde_json::json!({}));
         let error = of(&strict, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
         assert_eq!(error, "container has runAsNonRoot and image will run as root (pod: \"p_n(u)\", container: c)");
@@ -277,30 +277,30 @@ mod tests {
 
     #[test]
     fn without_its_user_namespace_a_pod_does_not_run() {
-        let mut asks = pod(serde_json::json!({}), serde_json::json!({"procMount": "Unmasked"}));
-        asks.spec.as_mut().unwrap().host_users = Some(false);
-        let error = of(&asks, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
+        let mut unmasked = pod(serde_json::json!({}), serde_json::json!({"procMount": "Unmasked"}));
+        unmasked.spec.as_mut().unwrap().host_users = Some(false);
+        let error = of(&unmasked, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
         assert_eq!(error, "can't set `spec.hostUsers: false`, runtime does not support user namespaces");
-        asks.spec.as_mut().unwrap().runtime_class_name = Some("kata".into());
-        let error = namespaces(&asks).unwrap_err().to_string();
+        unmasked.spec.as_mut().unwrap().runtime_class_name = Some("kata".into());
+        let error = namespaces(&unmasked).unwrap_err().to_string();
         assert!(error.contains("RuntimeClass handler \"kata\" does not support user namespaces"), "{error}");
-        asks.spec.as_mut().unwrap().host_users = Some(true);
-        assert!(namespaces(&asks).is_ok());
+        unmasked.spec.as_mut().unwrap().host_users = Some(true);
+        assert!(namespaces(&unmasked).is_ok());
     }
 
     #[test]
     fn the_apparmor_profile_reaches_the_runtime() {
         let profile = serde_json::json!({"appArmorProfile": {"type": "Localhost", "localhostProfile": "k8s-deny"}});
-        let told = of(&pod(profile, serde_json::json!({})), &ImageUser::default()).unwrap().apparmor.unwrap();
-        assert_eq!(told.profile_type(), pb::security_profile::ProfileType::Localhost);
-        assert_eq!(told.localhost_ref, "k8s-deny");
+        let applied = of(&pod(profile, serde_json::json!({})), &ImageUser::default()).unwrap().apparmor.unwrap();
+        assert_eq!(applied.profile_type(), pb::security_profile::ProfileType::Localhost);
+        assert_eq!(applied.localhost_ref, "k8s-deny");
         let none = of(&pod(serde_json::json!({}), serde_json::json!({})), &ImageUser::default()).unwrap();
         assert_eq!(none.apparmor, None);
     }
 
     #[test]
     fn recursive_read_only_is_applied_or_rejected() {
-        let told = |mode: &str, read_only: bool, propagation: Option<&str>, supported| {
+        let applied = |mode: &str, read_only: bool, propagation: Option<&str>, supported| {
             let container: Container = serde_json::from_value(serde_json::json!({"name": "c", "volumeMounts": [{
                 "name": "v", "mountPath": "/v", "readOnly": read_only, "recursiveReadOnly": mode,
                 "mountPropagation": propagation,
@@ -311,17 +311,18 @@ mod tests {
                 .map(|()| mounts[0].recursive_read_only)
                 .map_err(|error| error.to_string())
         };
-        assert_eq!(told("Enabled", true, None, true), Ok(true));
-        assert_eq!(told("IfPossible", true, Some("None"), false), Ok(false));
-        assert_eq!(told("Disabled", false, None, false), Ok(false));
-        let unsupported = told("Enabled", true, None, false).unwrap_err();
+        assert_eq!(applied("Enabled", true, None, true), Ok(true));
+        assert_eq!(applied("IfPossible", true, Some("None"), false), Ok(false));
+        assert_eq!(applied("Disabled", false, None, false), Ok(false));
+        let unsupported = applied("Enabled", true, None, false).unwrap_err();
         assert_eq!(
             unsupported,
             "failed to resolve recursive read-only mode: volume \"v\" requested recursive read-only mode, but it is not \
              supported by the runtime"
         );
         assert!(
-            told("Enabled", false, None, true).is_err() && told("Enabled", true, Some("Bidirectional"), true).is_err()
+            applied("Enabled", false, None, true).is_err()
+                && applied("Enabled", true, Some("Bidirectional"), true).is_err()
         );
     }
 }

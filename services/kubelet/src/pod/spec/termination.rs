@@ -7,19 +7,19 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// The size limit of a message, in bytes.
-const LONGEST: u64 = 4096;
+const MAX_MESSAGE_BYTES: u64 = 4096;
 /// The limits of a message that is taken from the log.
-const LONGEST_LOG: usize = 2048;
-const LINES: usize = 80;
+const MAX_LOG_BYTES: usize = 2048;
+const MAX_LOG_LINES: usize = 80;
 
 /// Adds to each exited container its termination message or the end of its log. Blocks.
 pub(in crate::pod) fn enrich(state: &mut PodState, pod_dir: &Path) {
     for run in state.containers.iter_mut().filter(|run| run.stage == Stage::Exited) {
-        if let Some(words) = last_words(run, pod_dir).filter(|words| !words.is_empty()) {
+        if let Some(contents) = termination_message(run, pod_dir).filter(|contents| !contents.is_empty()) {
             if !run.message.is_empty() {
                 run.message.push_str(": ");
             }
-            run.message.push_str(&words);
+            run.message.push_str(&contents);
         }
     }
 }
@@ -37,25 +37,25 @@ pub(in crate::pod) fn file(pod_dir: &Path, run: &ContainerState) -> Option<PathB
     let known = own.strip_prefix(pod_dir.parent()?.parent()?).ok()?;
     // The kubelet's own mounts come last.
     let file = run.mounts.iter().rev().map(|(_, file)| Path::new(file));
-    let mut made = file.filter(|file| file.parent().is_some_and(|parent| parent.ends_with(known)));
-    made.find_map(|file| Some(own.join(file.file_name()?)))
+    let mut own_file = file.filter(|file| file.parent().is_some_and(|parent| parent.ends_with(known)));
+    own_file.find_map(|file| Some(own.join(file.file_name()?)))
 }
 
-fn last_words(run: &ContainerState, pod_dir: &Path) -> Option<String> {
+fn termination_message(run: &ContainerState, pod_dir: &Path) -> Option<String> {
     let path = run.annotated.termination_message_path.as_str();
     let from_logs = run.annotated.termination_message_policy == "FallbackToLogsOnError"
         && run.exit_code != 0
         && run.reason != "ContainerCannotRun";
     if let Some(file) = file(pod_dir, run).filter(|_| !path.is_empty()) {
         match read(&file) {
-            Ok(words) if !words.is_empty() => return Some(words),
+            Ok(contents) if !contents.is_empty() => return Some(contents),
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Some(format!("Error on reading termination log {path}: {error}"));
             }
             _ => {}
         }
     }
-    from_logs.then(|| logs::last_lines(Path::new(&run.log_path), LINES, LONGEST_LOG))
+    from_logs.then(|| logs::last_lines(Path::new(&run.log_path), MAX_LOG_LINES, MAX_LOG_BYTES))
 }
 
 /// Reads the end of the file.
@@ -66,15 +66,15 @@ fn read(path: &Path) -> std::io::Result<String> {
     if !meta.is_file() {
         return Err(Error::other("not a regular file"));
     }
-    file.seek(SeekFrom::Start(meta.len().saturating_sub(LONGEST)))?;
-    let mut words = Vec::new();
-    file.take(LONGEST).read_to_end(&mut words)?;
-    Ok(String::from_utf8_lossy(&words).into_owned())
+    file.seek(SeekFrom::Start(meta.len().saturating_sub(MAX_MESSAGE_BYTES)))?;
+    let mut contents = Vec::new();
+    file.take(MAX_MESSAGE_BYTES).read_to_end(&mut contents)?;
+    Ok(String::from_utf8_lossy(&contents).into_owned())
 }
 
 /// A container that failed.
 #[cfg(test)]
-pub(in crate::pod) fn ended(mounts: &[&Path]) -> PodState {
+pub(in crate::pod) fn terminated(mounts: &[&Path]) -> PodState {
     let at = "/dev/termination-log";
     let run = ContainerState {
         id: "i".into(),
@@ -106,13 +106,13 @@ mod tests {
     use std::fs;
 
     fn message(mounts: &[&Path], pod_dir: &Path) -> String {
-        let (mut state, pod_dir) = (ended(mounts), pod_dir.to_owned());
-        let (done, told) = std::sync::mpsc::channel();
+        let (mut state, pod_dir) = (terminated(mounts), pod_dir.to_owned());
+        let (done, reported) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             enrich(&mut state, &pod_dir);
             done.send(state.containers[0].message.clone()).unwrap();
         });
-        told.recv_timeout(std::time::Duration::from_secs(20)).expect("nobody waits for a pipe's other end")
+        reported.recv_timeout(std::time::Duration::from_secs(20)).expect("reading a FIFO must not block")
     }
 
     #[test]
@@ -121,25 +121,25 @@ mod tests {
         let pod_dir = dir.path().join("pods/u");
         let own = directory(&pod_dir, "c");
         fs::create_dir_all(&own).unwrap();
-        let (pipe, secret, words) = (dir.path().join("pipe"), dir.path().join("secret"), own.join("1234"));
+        let (pipe, secret, contents) = (dir.path().join("pipe"), dir.path().join("secret"), own.join("1234"));
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
         fs::write(&secret, "of the node").unwrap();
-        fs::write(&words, "why").unwrap();
+        fs::write(&contents, "why").unwrap();
         assert_eq!(message(&[&pipe], &pod_dir), "");
         assert_eq!(message(&[&secret], &pod_dir), "");
-        assert_eq!(message(&[&pipe, &secret, &words], &pod_dir), "why");
+        assert_eq!(message(&[&pipe, &secret, &contents], &pod_dir), "why");
         // The mount was recorded before the root directory's path was canonicalized.
         assert_eq!(message(&[Path::new("/var/lib/kubelet/pods/u/containers/c/1234")], &pod_dir), "why");
         assert_eq!(message(&[Path::new("/var/lib/kubelet/pods/u/containers/c/..")], &pod_dir), "");
-        fs::write(&words, "x".repeat(5000) + "the end").unwrap();
-        let kept = message(&[&words], &pod_dir);
-        assert!(kept.len() == 4096 && kept.ends_with("the end"), "as upstream, the end is kept");
-        fs::remove_file(&words).unwrap();
-        nix::unistd::mkfifo(&words, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        let told = message(&[&words], &pod_dir);
-        assert_eq!(told, "Error on reading termination log /dev/termination-log: not a regular file");
-        fs::remove_file(&words).unwrap();
-        std::os::unix::fs::symlink(&secret, &words).unwrap();
-        assert!(!message(&[&words], &pod_dir).contains("of the node"));
+        fs::write(&contents, "x".repeat(5000) + "the end").unwrap();
+        let preserved = message(&[&contents], &pod_dir);
+        assert!(preserved.len() == 4096 && preserved.ends_with("the end"), "as upstream, the end is kept");
+        fs::remove_file(&contents).unwrap();
+        nix::unistd::mkfifo(&contents, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let reported = message(&[&contents], &pod_dir);
+        assert_eq!(reported, "Error on reading termination log /dev/termination-log: not a regular file");
+        fs::remove_file(&contents).unwrap();
+        std::os::unix::fs::symlink(&secret, &contents).unwrap();
+        assert!(!message(&[&contents], &pod_dir).contains("of the node"));
     }
 }

@@ -95,7 +95,8 @@ fn allowed_blocks(subuid: &str, subgid: &str) -> Result<Range<u32>> {
     fn entries(file: &str) -> Vec<&str> {
         file.lines().filter_map(|line| line.trim().strip_prefix("kubelet:")).collect()
     }
-    let invalid = |why: &str| Error::Pod(format!("invalid entry for kubelet in /etc/subuid and /etc/subgid: {why}"));
+    let invalid =
+        |reason: &str| Error::Pod(format!("invalid entry for kubelet in /etc/subuid and /etc/subgid: {reason}"));
     let entry = match (entries(subuid).as_slice(), entries(subgid).as_slice()) {
         ([], []) => return Ok(ALL_BLOCKS),
         ([uids], [gids]) if uids == gids => *uids,

@@ -2,7 +2,7 @@
 
 use super::generate::{Inputs, time};
 use crate::admission::resize::Pending;
-use crate::pod::plan::{judge_sandbox, resize, restart};
+use crate::pod::plan::{check_sandbox, resize, restart};
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition, PodStatus};
 
@@ -18,15 +18,15 @@ const ALL_RESTARTING: &str = "AllContainersRestarting";
 /// The reason of a `DisruptionTarget` condition that the kubelet set. Other components write that type too.
 const BY_KUBELET: &str = "TerminationByKubelet";
 
-struct Verdict {
+struct ConditionState {
     type_: &'static str,
     status: bool,
     reason: &'static str,
     message: String,
 }
 
-impl Verdict {
-    fn good(type_: &'static str) -> Self {
+impl ConditionState {
+    fn met(type_: &'static str) -> Self {
         Self { type_, status: true, reason: "", message: String::new() }
     }
 
@@ -38,7 +38,7 @@ impl Verdict {
 /// The conditions of a status whose containers and phase are filled in. Conditions of other components are preserved.
 pub fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
     let known = inputs.pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    let mut all: Vec<PodCondition> = known.into_iter().filter(|condition| !is_ours(condition)).collect();
+    let mut all: Vec<PodCondition> = known.into_iter().filter(|condition| !is_kubelet_owned(condition)).collect();
     // Set by this kubelet once, when it evicts.
     let before = inputs.previous.conditions.as_deref().unwrap_or_default();
     if let Some(disruption) = before.iter().find(|condition| condition.type_ == "DisruptionTarget")
@@ -49,7 +49,7 @@ pub fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
     let containers = containers_ready(inputs, status);
     let ready = ready(inputs, &all, &containers);
     for verdict in
-        [ready_to_start(inputs), initialized(inputs, status), ready, containers, Verdict::good("PodScheduled")]
+        [ready_to_start(inputs), initialized(inputs, status), ready, containers, ConditionState::met("PodScheduled")]
     {
         all.push(condition(inputs, verdict));
     }
@@ -68,34 +68,39 @@ fn was_true(inputs: &Inputs<'_>, type_: &str) -> bool {
     inputs.previous.conditions.iter().flatten().any(|old| old.type_ == type_ && old.status == "True")
 }
 
-fn all_restarting(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
+fn all_restarting(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     let reason = match status.phase.as_deref() {
         Some("Succeeded") => "PodCompleted",
         Some("Failed") => "PodFailed",
         _ if restart::restart_all_trigger(inputs.pod, inputs.state).is_some() => {
             let message = "container exited with restart policy rule".to_owned();
-            return Verdict { type_: ALL_RESTARTING, status: true, reason: "RestartAllContainersStarted", message };
+            return ConditionState {
+                type_: ALL_RESTARTING,
+                status: true,
+                reason: "RestartAllContainersStarted",
+                message,
+            };
         }
         _ => "",
     };
-    Verdict::bad(ALL_RESTARTING, reason, String::new())
+    ConditionState::bad(ALL_RESTARTING, reason, String::new())
 }
 
 /// Sets `DisruptionTarget` on a Pod that was evicted for node pressure. A Job's failure policy can match it.
 pub(in crate::pod) fn mark_disrupted(inputs: &Inputs<'_>, status: &mut PodStatus, message: &str) {
     const TYPE: &str = "DisruptionTarget";
-    let verdict = Verdict { type_: TYPE, status: true, reason: BY_KUBELET, message: message.to_owned() };
+    let verdict = ConditionState { type_: TYPE, status: true, reason: BY_KUBELET, message: message.to_owned() };
     let all = status.conditions.get_or_insert_default();
     all.retain(|condition| condition.type_ != TYPE);
     all.insert(0, condition(inputs, verdict));
 }
 
-pub(super) fn is_our_disruption(condition: &PodCondition) -> bool {
+pub(super) fn is_kubelet_disruption(condition: &PodCondition) -> bool {
     condition.reason.as_deref() == Some(BY_KUBELET)
 }
 
 /// Whether the kubelet writes conditions of this type.
-pub(super) fn is_ours(condition: &PodCondition) -> bool {
+pub(super) fn is_kubelet_owned(condition: &PodCondition) -> bool {
     OWNED.iter().chain(&RESIZE).chain(&[ALL_RESTARTING]).any(|type_| condition.type_ == *type_)
 }
 
@@ -105,7 +110,8 @@ pub(in crate::pod) fn of_resize(
     pending: Option<&Pending>,
     error: Option<&str>,
 ) -> Vec<PodCondition> {
-    let holds = |type_, reason, message: &str| Verdict { type_, status: true, reason, message: message.to_owned() };
+    let holds =
+        |type_, reason, message: &str| ConditionState { type_, status: true, reason, message: message.to_owned() };
     let pending = pending.map(|pending| holds(resize::PENDING, pending.reason, &pending.message));
     let in_progress = match error {
         Some(error) => Some(holds(resize::IN_PROGRESS, "Error", error)),
@@ -116,7 +122,7 @@ pub(in crate::pod) fn of_resize(
 }
 
 /// A condition's time is that of its last change of status.
-fn condition(inputs: &Inputs<'_>, verdict: Verdict) -> PodCondition {
+fn condition(inputs: &Inputs<'_>, verdict: ConditionState) -> PodCondition {
     let status = if verdict.status { "True" } else { "False" };
     let known = inputs.pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     let before = inputs.previous.conditions.as_deref().unwrap_or_default();
@@ -132,12 +138,12 @@ fn condition(inputs: &Inputs<'_>, verdict: Verdict) -> PodCondition {
     }
 }
 
-fn ready_to_start(inputs: &Inputs<'_>) -> Verdict {
-    let verdict = judge_sandbox(inputs.pod, inputs.state);
+fn ready_to_start(inputs: &Inputs<'_>) -> ConditionState {
+    let verdict = check_sandbox(inputs.pod, inputs.state);
     if verdict.changed {
-        Verdict::bad("PodReadyToStartContainers", "PodSandboxNotReady", verdict.message.into())
+        ConditionState::bad("PodReadyToStartContainers", "PodSandboxNotReady", verdict.message.into())
     } else {
-        Verdict::good("PodReadyToStartContainers")
+        ConditionState::met("PodReadyToStartContainers")
     }
 }
 
@@ -145,7 +151,7 @@ fn listed(names: &[&str]) -> String {
     format!("[{}]", names.join(" "))
 }
 
-fn complaints(unknown: &[&str], bad: &[&str], what: &str) -> String {
+fn problems(unknown: &[&str], bad: &[&str], what: &str) -> String {
     let mut all = Vec::new();
     if !unknown.is_empty() {
         all.push(format!("containers with unknown status: {}", listed(unknown)));
@@ -161,7 +167,7 @@ fn find<'a>(status: &'a PodStatus, name: &str) -> Option<&'a ContainerStatus> {
     lists.into_iter().flatten().flatten().find(|container| container.name == name)
 }
 
-fn containers_ready(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
+fn containers_ready(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     const TYPE: &str = "ContainersReady";
     let (mut unknown, mut unready) = (Vec::new(), Vec::new());
     let sidecars = view::init_containers(inputs.pod).iter().filter(|container| view::is_sidecar(container));
@@ -173,42 +179,44 @@ fn containers_ready(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
         }
     }
     match status.phase.as_deref() {
-        Some("Succeeded") if unknown.is_empty() => return Verdict::bad(TYPE, "PodCompleted", String::new()),
-        Some("Failed") => return Verdict::bad(TYPE, "PodFailed", String::new()),
+        Some("Succeeded") if unknown.is_empty() => return ConditionState::bad(TYPE, "PodCompleted", String::new()),
+        Some("Failed") => return ConditionState::bad(TYPE, "PodFailed", String::new()),
         _ => {}
     }
-    let message = complaints(&unknown, &unready, "unready");
-    if message.is_empty() { Verdict::good(TYPE) } else { Verdict::bad(TYPE, "ContainersNotReady", message) }
+    let message = problems(&unknown, &unready, "unready");
+    if message.is_empty() {
+        ConditionState::met(TYPE)
+    } else {
+        ConditionState::bad(TYPE, "ContainersNotReady", message)
+    }
 }
 
-fn ready(inputs: &Inputs<'_>, others: &[PodCondition], containers: &Verdict) -> Verdict {
+fn ready(inputs: &Inputs<'_>, others: &[PodCondition], containers: &ConditionState) -> ConditionState {
     const TYPE: &str = "Ready";
     if !containers.status {
-        return Verdict::bad(TYPE, containers.reason, containers.message.clone());
+        return ConditionState::bad(TYPE, containers.reason, containers.message.clone());
     }
     let gates = spec(inputs.pod).readiness_gates.as_deref().unwrap_or_default();
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     for gate in gates {
         let type_ = &gate.condition_type;
         match others.iter().find(|condition| &condition.type_ == type_) {
-            None => {
-                complaints.push(format!("corresponding condition of pod readiness gate \"{type_}\" does not exist."))
-            }
-            Some(condition) if condition.status != "True" => complaints.push(format!(
+            None => problems.push(format!("corresponding condition of pod readiness gate \"{type_}\" does not exist.")),
+            Some(condition) if condition.status != "True" => problems.push(format!(
                 "the status of pod readiness gate \"{type_}\" is not \"True\", but {}",
                 condition.status
             )),
             Some(_) => {}
         }
     }
-    if complaints.is_empty() {
-        Verdict::good(TYPE)
+    if problems.is_empty() {
+        ConditionState::met(TYPE)
     } else {
-        Verdict::bad(TYPE, "ReadinessGatesNotReady", complaints.join(", "))
+        ConditionState::bad(TYPE, "ReadinessGatesNotReady", problems.join(", "))
     }
 }
 
-fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
+fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     const TYPE: &str = "Initialized";
     let (mut unknown, mut incomplete) = (Vec::new(), Vec::new());
     for container in view::init_containers(inputs.pod) {
@@ -222,18 +230,18 @@ fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> Verdict {
         }
     }
     if status.phase.as_deref() == Some("Succeeded") && unknown.is_empty() {
-        return Verdict { type_: TYPE, status: true, reason: "PodCompleted", message: String::new() };
+        return ConditionState { type_: TYPE, status: true, reason: "PodCompleted", message: String::new() };
     }
-    let began = status
+    let started = status
         .container_statuses
         .iter()
         .flatten()
         .any(|one| one.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some()));
-    let message = complaints(&unknown, &incomplete, "incomplete");
+    let message = problems(&unknown, &incomplete, "incomplete");
     let is_restart = restart::can_restart_all(inputs.pod) && was_true(inputs, TYPE);
-    if began || is_restart || message.is_empty() {
-        Verdict::good(TYPE)
+    if started || is_restart || message.is_empty() {
+        ConditionState::met(TYPE)
     } else {
-        Verdict::bad(TYPE, "ContainersNotInitialized", message)
+        ConditionState::bad(TYPE, "ContainersNotInitialized", message)
     }
 }

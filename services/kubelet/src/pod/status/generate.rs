@@ -455,8 +455,9 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
             }
             continue;
         }
-        let ended = state.terminated.as_ref().or(if state.waiting.is_some() { last.terminated.as_ref() } else { None });
-        match ended {
+        let terminal_state =
+            state.terminated.as_ref().or(if state.waiting.is_some() { last.terminated.as_ref() } else { None });
+        match terminal_state {
             Some(end) if end.exit_code == 0 => {}
             Some(end) if !will_restart(inputs, container, end) => return "Failed".into(),
             Some(_) => {}
@@ -479,9 +480,9 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
     if counts.stopped == 0 {
         return "Pending".into();
     }
-    let ended = if counts.stopped == counts.succeeded { "Succeeded" } else { "Failed" };
+    let terminal_state = if counts.stopped == counts.succeeded { "Succeeded" } else { "Failed" };
     let for_good = counts.stopped == counts.stopped_for_good || (inputs.terminal && !view::is_static(pod));
-    if for_good { ended.into() } else { "Running".into() }
+    if for_good { terminal_state.into() } else { "Running".into() }
 }
 
 fn will_restart(inputs: &Inputs<'_>, container: &Container, end: &ContainerStateTerminated) -> bool {
@@ -497,7 +498,7 @@ fn count(inputs: &Inputs<'_>, container: &Container, status: Option<&ContainerSt
         counts.running += 1;
         return;
     }
-    let ended = match (state.terminated.as_ref(), state.waiting.is_some()) {
+    let terminal_state = match (state.terminated.as_ref(), state.waiting.is_some()) {
         (Some(end), _) => Some(end),
         (None, true) => last.terminated.as_ref(),
         (None, false) => {
@@ -505,7 +506,7 @@ fn count(inputs: &Inputs<'_>, container: &Container, status: Option<&ContainerSt
             return;
         }
     };
-    let Some(end) = ended else {
+    let Some(end) = terminal_state else {
         counts.waiting += 1;
         return;
     };

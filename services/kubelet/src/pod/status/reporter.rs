@@ -3,7 +3,7 @@
 //! A worker must not wait for the API server, because containers are restarted even while the control plane is down.
 //! This actor holds the newest unwritten status of each Pod and retries it, with one request in flight per Pod.
 
-use super::conditions::{RESIZE, is_our_disruption, is_ours};
+use super::conditions::{RESIZE, is_kubelet_disruption, is_kubelet_owned};
 use super::written::Written;
 use crate::api::Pods;
 use crate::error::{Error, Result};
@@ -210,12 +210,12 @@ fn patch(uid: &str, status: &PodStatus) -> Value {
             }
         }
         // Conditions of other components keep their position and are not written.
-        let ours = conditions.iter().filter(|one| is_ours(one) || is_our_disruption(one)).map(condition);
+        let owned = conditions.iter().filter(|one| is_kubelet_owned(one) || is_kubelet_disruption(one)).map(condition);
         // Only a Pod whose spec has changed can have had a resize.
         let was_changed = status.observed_generation.is_some_and(|generation| generation > 1);
         let finished = RESIZE.iter().filter(|type_| was_changed && !conditions.iter().any(|one| one.type_ == **type_));
         let deletions = finished.map(|type_| json!({"type": type_, "$patch": "delete"}));
-        fields.insert("conditions".into(), ours.chain(deletions).collect());
+        fields.insert("conditions".into(), owned.chain(deletions).collect());
         let order: Value = conditions.iter().map(|condition| json!({"type": condition.type_})).collect();
         fields.insert("$setElementOrder/conditions".into(), order);
     }

@@ -98,9 +98,9 @@ impl Executor {
             }
         }
         let ip = state.ips().first().cloned().unwrap_or_default();
-        for doomed in &plan.kill {
-            let Some(run) = state.containers.iter().find(|run| run.id == doomed.id) else { continue };
-            kill::container(&host, pod, run, &ip, Some(doomed.message.clone()), doomed.reason, None).await?;
+        for to_kill in &plan.kill {
+            let Some(run) = state.containers.iter().find(|run| run.id == to_kill.id) else { continue };
+            kill::container(&host, pod, run, &ip, Some(to_kill.message.clone()), to_kill.reason, None).await?;
         }
         if !plan.kill.is_empty() {
             *state = observe(&host, pod).await?;
@@ -187,11 +187,11 @@ impl Executor {
         let now = Timestamp::now();
         let is_reported =
             self.backoff_events.get(&container.name).is_some_and(|at| at.elapsed() < BACKOFF_EVENT_INTERVAL);
-        let refused = self.backoff_at(pod, container, state, now, is_reported)?;
+        let backed_off = self.backoff_at(pod, container, state, now, is_reported)?;
         if !is_reported {
             self.backoff_events.insert(container.name.clone(), Instant::now());
         }
-        Some(refused)
+        Some(backed_off)
     }
 
     fn backoff_at(
@@ -205,13 +205,13 @@ impl Executor {
         if let Some(end) = last_exit(container, state)
             && let Err(not_yet) = self.restarts.check(&backoff_key(container), end, now)
         {
-            let place = view::formatted(pod);
+            let pod_name = view::formatted(pod);
             if !is_reported {
-                let event = format!("Back-off restarting failed container {} in pod {place}", container.name);
+                let event = format!("Back-off restarting failed container {} in pod {pod_name}", container.name);
                 self.host.api.events.pod(pod, Some(&container.name), true, "BackOff", event);
             }
             let pause = go_duration(not_yet.pause);
-            let message = format!("back-off {pause} restarting failed container={} pod={place}", container.name);
+            let message = format!("back-off {pause} restarting failed container={} pod={pod_name}", container.name);
             let failure = StartFailure { reason: "CrashLoopBackOff".into(), message };
             return Some(StartError { failure, retry: not_yet.left });
         }
@@ -248,8 +248,8 @@ impl Executor {
 
 /// When the container last exited.
 fn last_exit(container: &Container, state: &PodState) -> Option<Timestamp> {
-    let ended = state.containers.iter().find(|run| run.name == container.name && run.stage == Stage::Exited)?;
-    Timestamp::from_nanosecond(i128::from(ended.finished_at)).ok()
+    let exited = state.containers.iter().find(|run| run.name == container.name && run.stage == Stage::Exited)?;
+    Timestamp::from_nanosecond(i128::from(exited.finished_at)).ok()
 }
 
 fn backoff_key(container: &Container) -> String {

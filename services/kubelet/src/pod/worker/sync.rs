@@ -46,7 +46,7 @@ pub struct Next {
 }
 
 impl Next {
-    const AT_ONCE: Self = Self { after: Some(Duration::ZERO), finished: false };
+    const IMMEDIATELY: Self = Self { after: Some(Duration::ZERO), finished: false };
 
     pub(super) fn sooner(&mut self, after: Duration) {
         self.after = Some(self.after.map_or(after, |known| known.min(after)));
@@ -57,9 +57,9 @@ impl Next {
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 const RESIZE_RETRY: Duration = Duration::from_secs(5);
 /// The bounds of the polling interval for an init container that has just started. The interval grows with its age.
-const SOON: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(250));
+const INIT_POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(250));
 /// Beyond this age, the exit of an init container is left to the PLEG.
-const FRESH: Duration = Duration::from_secs(5);
+const INIT_POLL_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// Syncs one Pod.
 pub struct PodSyncer {
@@ -117,7 +117,7 @@ impl PodSyncer {
             tokio::select! {
                 biased;
                 outcome = self.run(&desired, on_probe) => outcome,
-                () = interrupt => Ok(Next::AT_ONCE),
+                () = interrupt => Ok(Next::IMMEDIATELY),
             }
         };
         self.tracker.trace.settle(outcome.as_ref().err());
@@ -143,17 +143,17 @@ impl PodSyncer {
         let given = SyncContext { desired, failures: &failures, stopping: false, on_probe };
         if let Some((reason, message)) = &desired.rejected {
             self.reject(given, reason, message);
-            return Ok(Next::AT_ONCE);
+            return Ok(Next::IMMEDIATELY);
         }
         if view::is_terminal_phase(self.tracker.previous.phase.as_deref().unwrap_or_default()) {
             // It finished before this kubelet started.
             self.state = WorkerState::Stopping;
-            return Ok(Next::AT_ONCE);
+            return Ok(Next::IMMEDIATELY);
         }
         if let Some(failure) = self.failure(desired) {
             self.host.api.events.pod(pod, None, desired.evicted.is_some(), failure.reason, failure.message.clone());
             (self.tracker.failure, self.state) = (Some(failure), WorkerState::Stopping);
-            return Ok(Next::AT_ONCE);
+            return Ok(Next::IMMEDIATELY);
         }
         let mut state = observe(&self.host, pod).await?;
         let mut next = Next { after: deadline::remaining(pod, self.start_time()), finished: false };
@@ -166,7 +166,7 @@ impl PodSyncer {
         if view::is_terminal_phase(status.phase.as_deref().unwrap_or_default()) {
             self.tracker.report(desired, status);
             self.state = WorkerState::Stopping;
-            return Ok(Next::AT_ONCE);
+            return Ok(Next::IMMEDIATELY);
         }
         if has_work(&plan, &state) {
             self.tracker.report(desired, status);
@@ -181,7 +181,7 @@ impl PodSyncer {
             self.host.volume_manager.refresh(pod).await?;
         }
         if let Some(age) = init_age(pod, &state) {
-            next.sooner((age / 4).clamp(SOON.0, SOON.1));
+            next.sooner((age / 4).clamp(INIT_POLL_BOUNDS.0, INIT_POLL_BOUNDS.1));
         }
         Ok(next)
     }
@@ -274,7 +274,7 @@ fn init_age(pod: &Pod, state: &PodState) -> Option<Duration> {
     let runs = view::init_containers(pod).iter().filter_map(|one| state.active(&one.name));
     let ages = runs.map(|run| now - i128::from(run.started_at.max(run.finished_at)));
     let youngest = ages.map(|age| Duration::from_nanos(u64::try_from(age).unwrap_or_default())).min()?;
-    (youngest < FRESH).then_some(youngest)
+    (youngest < INIT_POLL_MAX_AGE).then_some(youngest)
 }
 
 /// Events need static reasons. Those of rejections are few, but may contain the name of one of the Node's resources.

@@ -195,7 +195,7 @@ fn revision(pod: &Pod) -> i64 {
 }
 
 /// Whether another client has overwritten a part of the status that the kubelet owns.
-fn differs(ours: &PodStatus, theirs: &PodStatus) -> bool {
+fn differs(local: &PodStatus, stored: &PodStatus) -> bool {
     let owned = |status: &PodStatus| -> Vec<(String, String)> {
         let all = status.conditions.iter().flatten();
         let mut owned: Vec<_> = all
@@ -205,5 +205,5 @@ fn differs(ours: &PodStatus, theirs: &PodStatus) -> bool {
         owned.sort();
         owned
     };
-    ours.phase != theirs.phase || ours.pod_ip != theirs.pod_ip || owned(ours) != owned(theirs)
+    local.phase != stored.phase || local.pod_ip != stored.pod_ip || owned(local) != owned(stored)
 }

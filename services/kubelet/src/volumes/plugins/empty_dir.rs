@@ -19,7 +19,11 @@ impl Plugin for EmptyDir {
 
     async fn prepare(&self, source: Source<'_>, request: &mut Request<'_>) -> Result<Option<Box<dyn Mounter>>> {
         let Source::Inline(Volume { empty_dir: Some(source), .. }) = source else { return Ok(None) };
-        let directory = Directory { pod: request.pod.clone(), source: source.clone(), around: request.around.clone() };
+        let directory = Directory {
+            pod: request.pod.clone(),
+            source: source.clone(),
+            downward_values: request.downward_values.clone(),
+        };
         Ok(Some(Box::new(directory)))
     }
 }
@@ -27,12 +31,12 @@ impl Plugin for EmptyDir {
 struct Directory {
     pod: Pod,
     source: EmptyDirVolumeSource,
-    around: Surroundings,
+    downward_values: Surroundings,
 }
 
 impl Mounter for Directory {
     fn set_up(&self, dir: &Path, _: Sharing) -> Result<Mounted> {
-        empty_dir::set_up(dir, &self.pod, &self.source, &self.around)?;
+        empty_dir::set_up(dir, &self.pod, &self.source, &self.downward_values)?;
         Ok(Mounted { path: dir.to_owned(), read_only: false, kind: Kind::EmptyDir, claimed: None })
     }
 }

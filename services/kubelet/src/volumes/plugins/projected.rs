@@ -32,7 +32,7 @@ impl Plugin for Files {
         let Source::Inline(volume) = source else { return Ok(None) };
         let mut sources = Sources {
             pod: request.pod,
-            around: request.around,
+            downward_values: request.downward_values,
             objects: request.objects,
             credentials: request.credentials.as_deref_mut(),
             volume: &volume.name,

@@ -14,12 +14,12 @@ use trireme_service::Backoff;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A node may only get its VolumeAttachments, and not watch them.
 const FIRST_POLL: Duration = Duration::from_millis(100);
-const LONGEST_POLL: Duration = Duration::from_secs(2);
+const MAX_POLL: Duration = Duration::from_secs(2);
 
 /// Waits until the volume is attached to this node. Returns the publish context that the driver's controller supplied.
 pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource) -> Result<Parameters> {
     let name = attachment_name(source, &csi.node_name);
-    let (deadline, mut backoff) = (Instant::now() + TIMEOUT, Backoff::new(FIRST_POLL, LONGEST_POLL));
+    let (deadline, mut backoff) = (Instant::now() + TIMEOUT, Backoff::new(FIRST_POLL, MAX_POLL));
     loop {
         if let Some(context) = untraced(check(csi, source, &name)).await? {
             return Ok(context);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use trireme_kubelet::cri::Cri;
 
 #[tokio::test]
-async fn what_can_not_be_confined_as_it_asks_does_not_run() {
+async fn pods_that_cannot_be_confined_are_rejected() {
     let mut node = Node::start().await;
     let cri = Cri::connect(&node.endpoint()).await.unwrap();
     let put = |node: &Node, name: &str, more: Value| {
@@ -26,16 +26,16 @@ async fn what_can_not_be_confined_as_it_asks_does_not_run() {
     put(&node, "safe", json!({"securityContext": {"sysctls": [{"name": "net/ipv4/tcp_syncookies", "value": "1"}]}}));
     node.start_kubelet();
 
-    for words in [
+    for message in [
         "Failed to create pod sandbox: can't set `spec.hostUsers: false`, runtime does not support user namespaces",
         "forbidden sysctl: \\\"net.ipv4.ip_forward\\\" not allowlisted",
         "SupplementalGroupsPolicy=Strict is not supported in this node",
         "requested recursive read-only mode, but it is not supported by the runtime",
     ] {
-        let plain = words.replace('\\', "");
-        until(&format!("the kubelet says {words}"), 40, || async {
+        let plain = message.replace('\\', "");
+        until(&format!("the kubelet logs {message}"), 40, || async {
             let log = std::fs::read_to_string(node.path("kubelet.log")).unwrap_or_default();
-            (log.contains(words) || log.contains(&plain)).then_some(())
+            (log.contains(message) || log.contains(&plain)).then_some(())
         })
         .await;
     }
@@ -50,5 +50,5 @@ async fn what_can_not_be_confined_as_it_asks_does_not_run() {
     let mut names: Vec<&str> = sandboxes.iter().filter_map(|one| Some(one.metadata.as_ref()?.name.as_str())).collect();
     names.sort_unstable();
     assert_eq!(names, ["ground-node", "safe-node"]);
-    assert_eq!(cri.list_containers(None).await.unwrap().len(), 1, "that of the one that asks for what there is");
+    assert_eq!(cri.list_containers(None).await.unwrap().len(), 1, "only the admissible Pod has a sandbox");
 }
