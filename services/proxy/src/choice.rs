@@ -42,14 +42,14 @@ fn in_zone(port: &ServicePort, node: &NodeView) -> Option<Vec<Address>> {
     let zone = node.zone.as_ref()?;
     let mut ready = port.endpoints.iter().filter(|(_, endpoint)| endpoint.ready).peekable();
     ready.peek()?;
-    let mut ours = Vec::new();
+    let mut selected = Vec::new();
     for (address, endpoint) in ready {
         if endpoint.zones.is_empty() {
             return None;
         }
         if endpoint.zones.contains(zone) {
-            ours.push(*address);
+            selected.push(*address);
         }
     }
-    (!ours.is_empty()).then_some(ours)
+    (!selected.is_empty()).then_some(selected)
 }

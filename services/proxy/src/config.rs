@@ -67,7 +67,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// The flags that the harness reads.
+    /// The flags common to all services.
     #[must_use]
     pub fn common(&self) -> &CommonArgs {
         &self.common
@@ -142,13 +142,13 @@ mod tests {
 
     #[test]
     fn flags() {
-        let made =
+        let parsed =
             options(&["--cluster-cidr=10.244.0.0/16,fd00::/64", "--table-suffix=n1", "--masquerade-all=true"]).unwrap();
-        assert_eq!(made.table, "kube-proxy-n1");
-        assert_eq!(made.cluster_cidrs.len(), 1);
-        assert_eq!(made.masquerade_mark, 0x4000);
-        assert!(made.masquerade_all);
-        assert_eq!(made.node_ports, NodePorts::Primary);
+        assert_eq!(parsed.table, "kube-proxy-n1");
+        assert_eq!(parsed.cluster_cidrs.len(), 1);
+        assert_eq!(parsed.masquerade_mark, 0x4000);
+        assert!(parsed.masquerade_all);
+        assert_eq!(parsed.node_ports, NodePorts::Primary);
         assert_eq!(options(&[]).unwrap().table, "kube-proxy");
         assert!(matches!(options(&["--proxy-mode=iptables"]).unwrap().node_ports, NodePorts::Within(_)));
         let rules = |flag: &str| crate::plan::base(&options(&[flag]).unwrap());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused() {
+    fn invalid_flags_are_rejected() {
         let error = options(&["--proxy-mode=ipvs"]).unwrap_err().to_string();
         assert!(error.starts_with("--proxy-mode=ipvs is not available"), "{error}");
         assert!(options(&["--cluster-cidr=10.244.0.0"]).is_err());

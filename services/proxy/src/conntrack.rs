@@ -91,7 +91,7 @@ pub async fn clean(services: &UdpServices) -> Result<usize, Error> {
 async fn run(args: &[&str]) -> Result<String, Error> {
     let output = tool::run("conntrack", args, "", tool::TIMEOUT)
         .await
-        .map_err(|error| Error::Conntrack(format!("{error} (the package conntrack has it)")))?;
+        .map_err(|error| Error::Conntrack(format!("{error} (install the package conntrack)")))?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {

@@ -157,12 +157,12 @@ mod tests {
     }
 
     #[test]
-    fn what_packets_fill_is_left_out() {
+    fn dynamic_elements_are_ignored() {
         let listing = "table ip t {\n\tset affinity-x {\n\t\ttype ipv4_addr\n\t\tsize 65535\n\t\tflags dynamic,timeout\n\
                        \t\telements = { 10.0.0.1 timeout 3h,\n\t\t\t     10.0.0.2 timeout 3h }\n\t}\n\
                        \tset cluster-ips {\n\t\ttype ipv4_addr\n\t\telements = { 10.96.0.1 }\n\t}\n}\n";
-        let kept = without_dynamic_elements(listing);
-        assert!(!kept.contains("10.0.0."), "{kept}");
-        assert!(kept.contains("10.96.0.1") && kept.contains("flags dynamic"), "{kept}");
+        let static_part = without_dynamic_elements(listing);
+        assert!(!static_part.contains("10.0.0."), "{static_part}");
+        assert!(static_part.contains("10.96.0.1") && static_part.contains("flags dynamic"), "{static_part}");
     }
 }

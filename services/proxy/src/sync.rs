@@ -67,7 +67,7 @@ impl Progress {
     /// Fails before the first sync, and while a change has waited for longer than `limit`.
     ///
     /// # Errors
-    /// What is wrong.
+    /// Returns the reason why the proxy is unhealthy.
     pub fn check(&self, limit: Duration) -> Result<(), String> {
         let times = self.0.lock();
         match times.waiting_since {

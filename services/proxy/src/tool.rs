@@ -47,14 +47,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn more_than_a_pipe_holds_goes_in_and_out_at_once() {
+    async fn input_and_output_larger_than_a_pipe_do_not_deadlock() {
         let input = "x".repeat(1 << 20);
         let output = run("cat", &[], &input, TIMEOUT).await.unwrap();
         assert_eq!(output.stdout.len(), input.len());
     }
 
     #[tokio::test]
-    async fn one_that_reads_nothing_and_does_not_end_is_given_up() {
+    async fn a_hanging_command_times_out() {
         let input = "x".repeat(1 << 20);
         let error = run("sleep", &["1000"], &input, Duration::from_millis(100)).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);

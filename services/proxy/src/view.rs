@@ -123,7 +123,7 @@ impl NodeView {
         let meta = node.map(|node| &node.metadata);
         let status = node.and_then(|node| node.status.as_ref());
         let spec = node.and_then(|node| node.spec.as_ref());
-        let is_leaving = meta.is_some_and(|meta| meta.deletion_timestamp.is_some())
+        let is_terminating = meta.is_some_and(|meta| meta.deletion_timestamp.is_some())
             || spec.into_iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == TO_BE_DELETED);
         let mut addresses: Vec<Ipv4Addr> = status
             .into_iter()
@@ -137,7 +137,7 @@ impl NodeView {
             name: name.to_owned(),
             addresses,
             zone: meta.and_then(|meta| meta.labels.as_ref()?.get("topology.kubernetes.io/zone").cloned()),
-            eligible: !is_leaving,
+            eligible: !is_terminating,
         }
     }
 }

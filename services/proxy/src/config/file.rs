@@ -65,20 +65,20 @@ impl Args {
     /// `--hostname-override`.
     ///
     /// # Errors
-    /// The file can't be read, or is something else.
+    /// The file can't be read, or is not a KubeProxyConfiguration.
     pub fn completed(mut self) -> Result<Self, Error> {
         let Some(path) = self.common.config.clone() else { return Ok(self) };
-        let wrong = |reason: String| Error::File { path: path.clone(), reason };
-        let text = std::fs::read_to_string(&path).map_err(|error| wrong(error.to_string()))?;
-        let all: Value = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+        let invalid = |reason: String| Error::File { path: path.clone(), reason };
+        let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
+        let all: Value = serde_saphyr::from_str(&text).map_err(|error| invalid(error.to_string()))?;
         if all.get("kind").is_none() {
             // A file without a kind holds flags, which the harness has already read.
             return Ok(self);
         }
-        let file: File = serde_json::from_value(all.clone()).map_err(|error| wrong(error.to_string()))?;
+        let file: File = serde_json::from_value(all.clone()).map_err(|error| invalid(error.to_string()))?;
         if file.kind != "KubeProxyConfiguration" || !file.api_version.starts_with("kubeproxy.config.k8s.io/") {
             let (version, kind) = (&file.api_version, &file.kind);
-            return Err(wrong(format!("a KubeProxyConfiguration is wanted, not {version} {kind}")));
+            return Err(invalid(format!("expected a KubeProxyConfiguration, found {version} {kind}")));
         }
         let fields = all.as_object().into_iter().flatten();
         // The proxy always detects Pod traffic in this way.
@@ -86,7 +86,7 @@ impl Args {
         let unread = fields
             .filter(|(name, value)| !READ.contains(&name.as_str()) && !is_unset(value) && !is_implied(name, value));
         self.unread = unread.map(|(name, _)| name.clone()).collect();
-        self.take(file).map_err(wrong)?;
+        self.take(file).map_err(invalid)?;
         Ok(self)
     }
 
@@ -226,7 +226,7 @@ winkernel:
     }
 
     #[test]
-    fn kubeadms_flags_and_file_are_taken() {
+    fn kubeadm_flags_and_file_are_accepted() {
         let args = args(KUBEADM).unwrap();
         assert_eq!(args.unread, Vec::<String>::new());
         assert_eq!(args.node_name().unwrap(), "node1");
@@ -242,7 +242,7 @@ winkernel:
     }
 
     #[test]
-    fn what_else_a_file_says_is_taken_or_told() {
+    fn other_fields_are_applied_or_reported() {
         let nftables = KUBEADM
             .replace("mode: iptables", "mode: nftables")
             .replace("healthzBindAddress: \"\"", "healthzBindAddress: 127.0.0.1")
@@ -257,7 +257,7 @@ winkernel:
     }
 
     #[test]
-    fn other_files_are_refused() {
+    fn other_kinds_are_rejected() {
         let other = args(&KUBEADM.replace("kind: KubeProxyConfiguration", "kind: KubeletConfiguration"));
         assert!(other.unwrap_err().to_string().contains("KubeletConfiguration"));
         assert!(args(&KUBEADM.replace("mode: iptables", "mode: ipvs")).unwrap().options().is_err());

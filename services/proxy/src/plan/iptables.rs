@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use sha2::{Digest as _, Sha256};
 
 use super::options::{NodePorts, Options, is_unrestricted};
-use super::routing::{Chain, ChainKind, Frontend, Refusal, Routing, Rule, Source};
+use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Source};
 
 /// iptables' limit.
 const MAX_NAME_LENGTH: usize = 28;
@@ -99,8 +99,8 @@ impl Renderer<'_> {
             let allowed = firewall.sources.iter().map(|source| format!("-s {source} -j RETURN"));
             table.chains.insert(name, allowed.chain(["-j DROP".to_owned()]).collect());
         }
-        for (frontend, refusal) in &self.routing.refusals {
-            lookup.push(frontend, if *refusal == Refusal::Drop { "-j DROP" } else { "-j REJECT" });
+        for (frontend, rejection) in &self.routing.rejections {
+            lookup.push(frontend, if *rejection == Rejection::Drop { "-j DROP" } else { "-j REJECT" });
         }
         // Matches only ports that no Service has, since the others have been translated or refused by now.
         lookup.services.extend(self.routing.cluster_ips.iter().map(|address| format!("-d {address} -j REJECT")));

@@ -5,7 +5,7 @@
 use trireme_machinery::cidr::Cidr;
 
 use super::options::{NodePorts, Options, is_unrestricted};
-use super::routing::{Chain, ChainKind, Frontend, Refusal, Routing, Rule, Source};
+use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Source};
 use crate::ruleset::Ruleset;
 
 /// Map: address, protocol and port to the chain of a service port.
@@ -133,9 +133,9 @@ pub(crate) fn render(routing: &Routing, options: &Options) -> Ruleset {
         let map = if frontend.address.is_some() { SERVICE_IPS } else { SERVICE_NODEPORTS };
         table.map(map, key(frontend), format!("goto {}", name(chain)));
     }
-    for (frontend, refusal) in &routing.refusals {
+    for (frontend, rejection) in &routing.rejections {
         let map = if frontend.address.is_some() { NO_ENDPOINT_SERVICES } else { NO_ENDPOINT_NODEPORTS };
-        table.map(map, key(frontend), if *refusal == Refusal::Drop { "drop" } else { "goto reject-chain" });
+        table.map(map, key(frontend), if *rejection == Rejection::Drop { "drop" } else { "goto reject-chain" });
     }
     for (frontend, firewall) in &routing.firewalls {
         let name = name(&firewall.chain);

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::options::{NodePorts, Options};
-use super::routing::{Chain, ChainKind, Firewall, Frontend, Refusal, Routing, Rule, Source};
+use super::routing::{Chain, ChainKind, Firewall, Frontend, Rejection, Routing, Rule, Source};
 use crate::choice::Choice;
 use crate::view::{NodeView, ServicePort};
 
@@ -33,7 +33,7 @@ impl Planner<'_> {
         let port = self.port;
         routing.cluster_ips.insert(port.cluster_ip);
         if self.endpoints(port.internal_local).is_empty() {
-            routing.refusals.insert(self.frontend(port.cluster_ip), self.refusal());
+            routing.rejections.insert(self.frontend(port.cluster_ip), self.rejection());
         } else {
             let chain = self.balancing_chain(routing, port.internal_local);
             routing.dispatch.insert(self.frontend(port.cluster_ip), chain);
@@ -51,7 +51,7 @@ impl Planner<'_> {
             return;
         }
         if self.endpoints(port.external_local).is_empty() {
-            routing.refusals.extend(frontends.iter().map(|frontend| (*frontend, self.refusal())));
+            routing.rejections.extend(frontends.iter().map(|frontend| (*frontend, self.rejection())));
         }
         // Even with the Local policy, this node and its Pods may use any endpoint of the cluster.
         if !self.choice.cluster.is_empty() {
@@ -126,8 +126,8 @@ impl Planner<'_> {
         Frontend { address: Some(address), protocol: self.port.name.protocol, port: self.port.port }
     }
 
-    fn refusal(&self) -> Refusal {
-        if self.choice.any { Refusal::Drop } else { Refusal::Reject }
+    fn rejection(&self) -> Rejection {
+        if self.choice.any { Rejection::Drop } else { Rejection::Reject }
     }
 
     fn chain(&self, kind: ChainKind, suffix: &str) -> Chain {

@@ -21,7 +21,7 @@ pub(crate) struct Routing {
     /// The first chain of each frontend that has endpoints.
     pub(super) dispatch: BTreeMap<Frontend, Chain>,
     /// What happens to a connection that no chain has translated, because it has no endpoint.
-    pub(super) refusals: BTreeMap<Frontend, Refusal>,
+    pub(super) rejections: BTreeMap<Frontend, Rejection>,
     /// The load balancer addresses that only some clients may use.
     pub(super) firewalls: BTreeMap<Frontend, Firewall>,
     pub(super) chains: BTreeMap<Chain, Vec<Rule>>,
@@ -37,7 +37,7 @@ pub(super) struct Frontend {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     /// The service port has no endpoint.
     Reject,
     /// Only other nodes have endpoints, so a load balancer's retry may succeed there.

@@ -55,11 +55,11 @@ fn node_ports_and_external_addresses_of_both_policies() {
 }
 
 #[test]
-fn clients_that_stay_with_their_endpoint() {
+fn session_affinity() {
     check("affinity");
 }
 
 #[test]
-fn services_that_are_not_ours() {
+fn services_of_other_proxies_are_ignored() {
     check("others");
 }

@@ -34,7 +34,7 @@ macro_rules! in_both_modes {
 }
 
 in_both_modes!(
-    a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone,
+    a_cluster_ip_reaches_exactly_the_current_endpoints,
     node_ports_and_the_clients_address,
     a_client_stays_with_its_endpoint,
     udp_follows_the_endpoints,
@@ -136,7 +136,7 @@ fn unserved(client: &Namespace) -> bool {
 }
 
 /// The distinct servers that respond to `times` connections of a client.
-fn answers(client: &Namespace, address: Ipv4Addr, port: u16, times: usize) -> Vec<String> {
+fn responders(client: &Namespace, address: Ipv4Addr, port: u16, times: usize) -> Vec<String> {
     let mut names: Vec<String> = client
         .run(move || (0..times).map(|_| ask(address, port).unwrap().split(' ').next().unwrap().to_owned()).collect());
     names.sort();
@@ -144,7 +144,7 @@ fn answers(client: &Namespace, address: Ipv4Addr, port: u16, times: usize) -> Ve
     names
 }
 
-fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
+fn a_cluster_ip_reaches_exactly_the_current_endpoints(mode: Mode) {
     let machine = Machine::new(3);
     let [first, second, client] = &machine.pods[..] else { panic!("three pods") };
     let mut proxy = Proxy::new(&machine, mode);
@@ -159,7 +159,7 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
     assert_eq!(proxy.sync(&state("", "TCP", &[0, 1])), 1);
     assert_eq!(proxy.sync(&state("", "TCP", &[0, 1])), 0, "nothing to do");
     for asker in [client, &*machine.node, &machine.neighbour, first] {
-        assert_eq!(answers(asker, SERVICE, 80, 40), ["first", "second"]);
+        assert_eq!(responders(asker, SERVICE, 80, 40), ["first", "second"]);
     }
     // The endpoint sees a Pod's own address. Other clients are masqueraded.
     assert!(client.ask(SERVICE, 80).unwrap().ends_with(&format!(" {}", pod_ip(2))));
@@ -168,8 +168,8 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
     assert!(refused(client.ask(SERVICE, 81)));
 
     // An endpoint is removed under traffic. No connection fails, and no later connection reaches it.
-    let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let (stopped, count) = (Arc::clone(&stop), Arc::clone(&answered));
+    let (stop, responses) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (stopped, count) = (Arc::clone(&stop), Arc::clone(&responses));
     let traffic = client.spawn(move || {
         let mut seen = Vec::new();
         while !stopped.load(Ordering::SeqCst) {
@@ -179,8 +179,8 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
         seen
     });
     let flows = || {
-        let before = answered.load(Ordering::SeqCst);
-        let more = || answered.load(Ordering::SeqCst).checked_sub(before + 50).context("too few answers");
+        let before = responses.load(Ordering::SeqCst);
+        let more = || responses.load(Ordering::SeqCst).checked_sub(before + 50).context("too few responses");
         poll::until("traffic", PATIENCE, more).unwrap();
     };
     flows();
@@ -190,13 +190,13 @@ fn a_cluster_ip_leads_to_all_endpoints_and_to_none_that_is_gone(mode: Mode) {
     stop.store(true, Ordering::SeqCst);
     let seen = traffic.join().unwrap();
     assert!(seen.iter().any(|(at, _)| *at > changed), "traffic went on");
-    for (at, answer) in seen {
-        let answer = answer.unwrap();
-        assert!(at < changed || answer.starts_with("second"), "{answer} after the change");
+    for (at, response) in seen {
+        let response = response.unwrap();
+        assert!(at < changed || response.starts_with("second"), "{response} after the change");
     }
 
     // A pod that is the only endpoint reaches itself.
-    assert_eq!(answers(second, SERVICE, 80, 5), ["second"]);
+    assert_eq!(responders(second, SERVICE, 80, 5), ["second"]);
 
     // After the Service is deleted, its address is unreachable and none of its rules remain.
     proxy.sync(&serde_saphyr::from_str("{}").unwrap());
@@ -210,23 +210,23 @@ fn node_ports_and_the_clients_address(mode: Mode) {
     serve_tcp(server, 8080, "server");
 
     proxy.sync(&state(", type: NodePort", "TCP", &[0]));
-    let answer = machine.neighbour.ask(NODE, 30080).unwrap();
-    assert_eq!(answer, format!("server {GATEWAY}"), "masqueraded");
-    assert_eq!(answers(client, NODE, 30080, 3), ["server"]);
-    assert_eq!(answers(&machine.node, NODE, 30080, 3), ["server"]);
+    let response = machine.neighbour.ask(NODE, 30080).unwrap();
+    assert_eq!(response, format!("server {GATEWAY}"), "masqueraded");
+    assert_eq!(responders(client, NODE, 30080, 3), ["server"]);
+    assert_eq!(responders(&machine.node, NODE, 30080, 3), ["server"]);
     assert!(refused(machine.neighbour.ask(NODE, 30081)));
 
     proxy.sync(&state(", type: NodePort, externalTrafficPolicy: Local", "TCP", &[0]));
-    let answer = machine.neighbour.ask(NODE, 30080).unwrap();
-    assert_eq!(answer, format!("server {NEIGHBOUR}"), "the client's address is kept");
+    let response = machine.neighbour.ask(NODE, 30080).unwrap();
+    assert_eq!(response, format!("server {NEIGHBOUR}"), "the client's address is kept");
 
     // The endpoint is declared on another node, but runs here so that it responds. External traffic is dropped, and
     // traffic from this node and its Pods is served.
     let elsewhere = format!("{{addresses: [{}], conditions: {{ready: true}}, nodeName: node-2}}", pod_ip(0));
     proxy.sync(&state_of(", type: NodePort, externalTrafficPolicy: Local", "TCP", &elsewhere));
     assert!(dropped(&machine.neighbour, NODE, 30080, NODE), "dropped for others");
-    assert_eq!(answers(client, NODE, 30080, 3), ["server"]);
-    assert_eq!(answers(&machine.node, NODE, 30080, 3), ["server"]);
+    assert_eq!(responders(client, NODE, 30080, 3), ["server"]);
+    assert_eq!(responders(&machine.node, NODE, 30080, 3), ["server"]);
 
     proxy.sync(&state_of(", internalTrafficPolicy: Local", "TCP", &elsewhere));
     assert!(dropped(client, SERVICE, 80, GATEWAY), "no endpoint here");
@@ -243,15 +243,15 @@ fn a_client_stays_with_its_endpoint(mode: Mode) {
     serve_tcp(second, 8080, "second");
     let spec = ", sessionAffinity: ClientIP";
     proxy.sync(&state(spec, "TCP", &[0, 1]));
-    let chosen = answers(client, SERVICE, 80, 20);
+    let chosen = responders(client, SERVICE, 80, 20);
     assert_eq!(chosen.len(), 1, "{chosen:?}");
     // An unrelated change preserves the affinity.
     proxy.sync(&state(", sessionAffinity: ClientIP, externalIPs: [203.0.113.5]", "TCP", &[0, 1]));
-    assert_eq!(answers(client, SERVICE, 80, 20), chosen);
+    assert_eq!(responders(client, SERVICE, 80, 20), chosen);
     // When its endpoint is removed, the client gets another.
     let (left, name) = if chosen == ["first"] { (1, "second") } else { (0, "first") };
     proxy.sync(&state(spec, "TCP", &[left]));
-    assert_eq!(answers(client, SERVICE, 80, 5), [name]);
+    assert_eq!(responders(client, SERVICE, 80, 5), [name]);
 }
 
 fn udp_follows_the_endpoints(mode: Mode) {
@@ -261,18 +261,18 @@ fn udp_follows_the_endpoints(mode: Mode) {
     serve_udp(first, 8080, "first");
     serve_udp(second, 8080, "second");
     let socket = udp(client, SERVICE, 80);
-    let answer = || {
+    let response = || {
         let mut buffer = [0; 64];
         socket.send(b"?")?;
         socket.recv(&mut buffer).map(|length| String::from_utf8_lossy(&buffer[..length]).into_owned())
     };
     // Uses one socket throughout, as a DNS client does.
     proxy.sync(&state("", "UDP", &[]));
-    assert!(refused(answer()));
+    assert!(refused(response()));
     proxy.sync(&state("", "UDP", &[0]));
-    assert_eq!(answer().unwrap(), "first");
+    assert_eq!(response().unwrap(), "first");
     proxy.sync(&state("", "UDP", &[1]));
-    assert_eq!(answer().unwrap(), "second");
+    assert_eq!(response().unwrap(), "second");
 }
 
 fn a_load_balancer_serves_only_its_source_ranges(mode: Mode) {
@@ -285,9 +285,9 @@ fn a_load_balancer_serves_only_its_source_ranges(mode: Mode) {
     state.services[0].status = Some(serde_saphyr::from_str(&status).unwrap());
     Proxy::new(&machine, mode).sync(&state);
 
-    assert_eq!(answers(&machine.neighbour, BALANCER, 80, 3), ["server"]);
+    assert_eq!(responders(&machine.neighbour, BALANCER, 80, 3), ["server"]);
     assert!(dropped(client, BALANCER, 80, GATEWAY));
-    assert_eq!(answers(client, SERVICE, 80, 3), ["server"], "the cluster IP is not restricted");
+    assert_eq!(responders(client, SERVICE, 80, 3), ["server"], "the cluster IP is not restricted");
 }
 
 /// Runs a command on the node and returns its output.
@@ -305,7 +305,7 @@ fn switching_modes_removes_the_other_modes_rules() {
     run(&machine, "iptables -t nat -N OTHER; iptables -t nat -A OUTPUT -j OTHER".to_owned());
     for mode in [Mode::Nftables, Mode::Iptables, Mode::Iptables, Mode::Nftables] {
         Proxy::new(&machine, mode).sync(&state("", "TCP", &[0]));
-        assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
+        assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
         let rules = run(&machine, "nft list tables; iptables-save".to_owned());
         assert_eq!(rules.contains("kube-proxy-test"), mode == Mode::Nftables, "{rules}");
         assert_eq!(rules.contains("TRI-"), mode == Mode::Iptables, "{rules}");
@@ -323,17 +323,17 @@ fn flushed_iptables_chains_are_detected_and_restored() {
     let wanted = state("", "TCP", &[0]);
     proxy.sync(&wanted);
     for tampering in ["-F PREROUTING", "-F"] {
-        assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
+        assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
         assert!(proxy.verify(), "traffic is not drift");
         run(&machine, format!("iptables -t nat {tampering}"));
         assert!(!proxy.verify(), "{tampering}");
         proxy.restart(&wanted);
     }
-    assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
+    assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
 }
 
 #[test]
-fn changes_by_others_are_seen_and_undone() {
+fn foreign_changes_are_detected_and_reverted() {
     let machine = Machine::new(2);
     let [server, client] = &machine.pods[..] else { panic!("two pods") };
     let mut proxy = Proxy::new(&machine, Mode::Nftables);
@@ -358,7 +358,7 @@ fn changes_by_others_are_seen_and_undone() {
         assert!(!proxy.verify(), "{tampering}");
         assert!(unserved(client));
         proxy.restart(&wanted);
-        assert_eq!(answers(client, SERVICE, 80, 3), ["server"]);
+        assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
     }
     assert!(proxy.verify() && proxy.verify(), "nothing changed since");
 }
@@ -380,5 +380,5 @@ async fn the_rules_converge_after_a_panic() {
     actor.inject_panic().await;
     assert!(machine.node.run(|| Command::new("nft").args(["flush", "ruleset"]).status().unwrap()).success());
     assert_eq!((sync().await, sync().await), (1, 0));
-    assert_eq!(answers(client, SERVICE, 80, 1), ["server"]);
+    assert_eq!(responders(client, SERVICE, 80, 1), ["server"]);
 }
