@@ -12,7 +12,7 @@ use crate::Error;
 use crate::forward::Upstreams;
 use crate::zone::{Options, PodNames};
 
-/// Cluster DNS: the names of Services and Pods, and those of others by the resolvers of this machine.
+/// Cluster DNS: resolves the names of Services and Pods, and forwards other queries to the host's resolvers.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "trireme-dns", version)]
 pub struct Args {
@@ -64,7 +64,7 @@ fn upstream(text: &str) -> Result<SocketAddr, String> {
 }
 
 impl Args {
-    /// The flags that the harness reads.
+    /// The flags common to all services.
     #[must_use]
     pub fn common(&self) -> &CommonArgs {
         &self.common
@@ -83,13 +83,13 @@ impl Args {
     /// # Errors
     /// The domain is invalid.
     pub fn zone(&self) -> Result<Options, Error> {
-        let refused = |reason: String| {
+        let invalid = |reason: String| {
             let value = self.cluster_domain.clone();
             Error::Flag { flag: "cluster-domain", value, reason }
         };
-        let mut domain = Name::from_ascii(&self.cluster_domain).map_err(|error| refused(error.to_string()))?;
+        let mut domain = Name::from_ascii(&self.cluster_domain).map_err(|error| invalid(error.to_string()))?;
         if domain.iter().next().is_none() {
-            return Err(refused("it may not be empty".to_owned()));
+            return Err(invalid("must not be empty".to_owned()));
         }
         domain.set_fqdn(true);
         Ok(Options { domain, ttl: self.ttl, server: self.cluster_dns, pod_names: self.pod_names })
@@ -112,21 +112,21 @@ mod tests {
     }
 
     #[test]
-    fn resolvers_have_port_53_unless_they_say_another() {
-        let made = args(&["--upstream=192.0.2.1,192.0.2.2:5353,2001:db8::1,[2001:db8::1]:5353"]).unwrap();
-        let texts: Vec<String> = made.upstream.iter().map(ToString::to_string).collect();
+    fn upstream_resolvers_default_to_port_53() {
+        let parsed = args(&["--upstream=192.0.2.1,192.0.2.2:5353,2001:db8::1,[2001:db8::1]:5353"]).unwrap();
+        let texts: Vec<String> = parsed.upstream.iter().map(ToString::to_string).collect();
         assert_eq!(texts, ["192.0.2.1:53", "192.0.2.2:5353", "[2001:db8::1]:53", "[2001:db8::1]:5353"]);
         assert!(args(&["--upstream=dns.example"]).is_err());
     }
 
     #[test]
-    fn the_domain_is_one() {
+    fn the_cluster_domain_is_validated() {
         let domain = |text: &str| args(&[&format!("--cluster-domain={text}")]).unwrap().zone().map(|o| o.domain);
         assert_eq!(domain("cluster.local").unwrap().to_ascii(), "cluster.local.");
         assert_eq!(domain("k8s.example.").unwrap().to_ascii(), "k8s.example.");
-        for wrong in ["", ".", "a..b"] {
-            let error = domain(wrong).unwrap_err().to_string();
-            assert!(error.starts_with(&format!("--cluster-domain={wrong}: ")), "{error}");
+        for invalid in ["", ".", "a..b"] {
+            let error = domain(invalid).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("--cluster-domain={invalid}: ")), "{error}");
         }
     }
 }

@@ -25,8 +25,8 @@ pub enum Error {
     },
     /// The DNS Service's cluster IP is not the address that Pods query.
     #[error(
-        "the Service kube-system/kube-dns has the cluster IP {there}, but Pods are to ask {wanted} (--cluster-dns): delete \
-         the Service, or name its address"
+        "the Service kube-system/kube-dns has the cluster IP {there}, but Pods are configured to use {wanted} (--cluster-dns): delete \
+         the Service, or specify its address"
     )]
     Elsewhere {
         /// The Service's addresses.

@@ -21,11 +21,11 @@ use tokio::sync::Semaphore;
 /// A Pod's resolver gives up after five seconds, so the next upstream must be tried before then.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of forwarded queries in flight; further ones are refused immediately.
-const MOST: usize = 1000;
+const MAX_IN_FLIGHT: usize = 1000;
 /// The cache's capacity in responses.
-const KEPT: u64 = 4096;
+const CACHE_CAPACITY: u64 = 4096;
 /// The interval between checks of the resolv.conf.
-const LOOK: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The source of the upstream resolvers.
 #[derive(Clone, Debug)]
@@ -36,9 +36,13 @@ pub enum Upstreams {
     Named(Vec<SocketAddr>),
 }
 
+/// The former name of [`Response`].
+#[deprecated(note = "renamed to `Response`")]
+pub type Told = Response;
+
 /// An upstream response.
 #[derive(Debug, Default, PartialEq)]
-pub struct Told {
+pub struct Response {
     /// The response code.
     pub code: ResponseCode,
     /// The records.
@@ -47,7 +51,7 @@ pub struct Told {
     pub authority: Vec<Record>,
 }
 
-impl Told {
+impl Response {
     fn failed(code: ResponseCode) -> Self {
         Self { code, ..Self::default() }
     }
@@ -61,16 +65,17 @@ pub struct Forwarder {
     own: Vec<SocketAddr>,
     /// `None` if there are no upstreams.
     resolver: ArcSwapOption<TokioResolver>,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 impl Forwarder {
     /// Forwards to these upstreams, except those in `own`. For a file, [`Self::follow`] reads them.
     #[must_use]
     pub fn new(upstreams: Upstreams, own: Vec<SocketAddr>) -> Self {
-        let forwarder = Self { upstreams, own, resolver: ArcSwapOption::empty(), room: Semaphore::new(MOST) };
+        let forwarder =
+            Self { upstreams, own, resolver: ArcSwapOption::empty(), permits: Semaphore::new(MAX_IN_FLIGHT) };
         if let Upstreams::Named(addresses) = &forwarder.upstreams {
-            forwarder.ask_at(addresses.iter().map(at_port).collect());
+            forwarder.set_upstreams(addresses.iter().map(at_port).collect());
         }
         forwarder
     }
@@ -84,20 +89,20 @@ impl Forwarder {
                 Ok(text) if known.as_ref() != Some(&text) => {
                     // The parser rejects a file without name servers.
                     let listed = parse_resolv_conf(&text).map(|(config, _)| config.name_servers().to_vec());
-                    self.ask_at(listed.unwrap_or_default());
+                    self.set_upstreams(listed.unwrap_or_default());
                     known = Some(text);
                 }
                 Ok(_) => {}
                 // Keep the previous servers.
                 Err(error) => tracing::debug!(path = %path.display(), %error, "cannot be read"),
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
         }
     }
 
-    fn ask_at(&self, mut servers: Vec<NameServerConfig>) {
+    fn set_upstreams(&self, mut servers: Vec<NameServerConfig>) {
         servers.retain(|server| {
-            !server.connections.iter().any(|way| self.own.contains(&SocketAddr::new(server.ip, way.port)))
+            !server.connections.iter().any(|connection| self.own.contains(&SocketAddr::new(server.ip, connection.port)))
         });
         let resolver = match servers.is_empty() {
             true => Err("there is no other resolver".to_owned()),
@@ -111,29 +116,29 @@ impl Forwarder {
     }
 
     /// Forwards a query.
-    pub async fn ask(&self, name: &Name, kind: RecordType) -> Told {
-        let Some(resolver) = self.resolver.load_full() else { return Told::failed(ResponseCode::ServFail) };
-        let Ok(_room) = self.room.try_acquire() else {
+    pub async fn ask(&self, name: &Name, kind: RecordType) -> Response {
+        let Some(resolver) = self.resolver.load_full() else { return Response::failed(ResponseCode::ServFail) };
+        let Ok(_room) = self.permits.try_acquire() else {
             metrics::counter!("coredns_forward_max_concurrent_rejects_total").increment(1);
-            return Told::failed(ResponseCode::Refused);
+            return Response::failed(ResponseCode::Refused);
         };
         let mut name = name.clone();
         name.set_fqdn(true);
         match resolver.lookup(name, kind).await {
-            Ok(found) => Told {
+            Ok(found) => Response {
                 code: found.message().metadata.response_code,
                 records: found.answers().to_vec(),
                 authority: Vec::new(),
             },
-            Err(NetError::Dns(DnsError::NoRecordsFound(none))) => Told {
+            Err(NetError::Dns(DnsError::NoRecordsFound(none))) => Response {
                 code: none.response_code,
                 records: Vec::new(),
                 authority: none.soa.map(|soa| soa.into_record_of_rdata()).into_iter().collect(),
             },
-            Err(NetError::Dns(DnsError::ResponseCode(code))) => Told::failed(code),
+            Err(NetError::Dns(DnsError::ResponseCode(code))) => Response::failed(code),
             Err(error) => {
                 tracing::debug!(%error, "upstream resolvers did not respond");
-                Told::failed(ResponseCode::ServFail)
+                Response::failed(ResponseCode::ServFail)
             }
         }
     }
@@ -151,7 +156,7 @@ fn build(servers: &[NameServerConfig]) -> Result<TokioResolver, NetError> {
     let options = builder.options_mut();
     options.timeout = TIMEOUT;
     options.attempts = 1;
-    options.cache_size = KEPT;
+    options.cache_size = CACHE_CAPACITY;
     // The client has read its own hosts file, and must not get this host's entries.
     options.use_hosts_file = ResolveHosts::Never;
     builder.build()

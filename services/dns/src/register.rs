@@ -25,15 +25,15 @@ const NAME: &str = "kube-dns";
 /// The role in an instance's Lease.
 pub const ROLE: &str = "dns";
 /// The label that marks a slice as managed by this server.
-const KEPT_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
+const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
 /// The resync period.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The retry delay until the first success. A starting cluster has no roles at first.
-const SOON: Duration = Duration::from_millis(500);
+const INITIAL_RETRY: Duration = Duration::from_millis(500);
 
 /// An instance's serving address.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Instance {
     /// Its name.
     pub host: String,
     /// Its address, as Pods reach it.
@@ -44,38 +44,42 @@ pub struct Place {
     pub cluster_ip: IpAddr,
 }
 
+/// The former name of [`Instance`].
+#[deprecated(note = "renamed to `Instance`")]
+pub type Place = Instance;
+
 /// Maintains the Service and this instance's slice.
 pub struct Registrar {
-    place: Place,
+    instance: Instance,
     world: World,
     services: Api<Service>,
     slices: Api<EndpointSlice>,
     leases: Api<Lease>,
-    silence: Silence,
+    tracker: LeaseTracker,
 }
 
 impl Registrar {
     /// Creates a registrar, without writing anything.
     #[must_use]
-    pub fn new(client: &Client, place: Place, world: World) -> Self {
+    pub fn new(client: &Client, instance: Instance, world: World) -> Self {
         Self {
-            place,
+            instance,
             world,
             services: client.namespaced(NAMESPACE),
             slices: client.namespaced(NAMESPACE),
             leases: client.namespaced(NAMESPACE),
-            silence: Silence::default(),
+            tracker: LeaseTracker::default(),
         }
     }
 
     /// Reconciles forever. `registered` passes after the first success.
     pub async fn keep(&mut self, registered: &Flag) {
-        let mut told = String::new();
+        let mut last_error = String::new();
         loop {
             match self.round().await {
                 Ok(()) => {
                     registered.pass();
-                    told.clear();
+                    last_error.clear();
                 }
                 // The earlier registration remains valid, unless Pods query another address.
                 Err(error) if registered.get() && !matches!(error, Error::Elsewhere { .. }) => {
@@ -83,14 +87,14 @@ impl Registrar {
                 }
                 Err(error) => {
                     let error = error.to_string();
-                    if error != told {
+                    if error != last_error {
                         tracing::warn!(error, "failed to register this instance as an endpoint");
                     }
                     registered.fail(error.clone());
-                    told = error;
+                    last_error = error;
                 }
             }
-            tokio::time::sleep(if registered.get() { PERIOD } else { SOON }).await;
+            tokio::time::sleep(if registered.get() { PERIOD } else { INITIAL_RETRY }).await;
         }
     }
 
@@ -101,38 +105,38 @@ impl Registrar {
     pub async fn round(&mut self) -> Result<(), Error> {
         context::untraced(async {
             let service = self.world.service(NAMESPACE, NAME);
-            service.as_ref().map_or(Ok(()), |service| is_asked(service, self.place.cluster_ip))?;
+            service.as_ref().map_or(Ok(()), |service| check_cluster_ip(service, self.instance.cluster_ip))?;
             match service {
                 // Its selector determines its endpoints, which either include this instance or deliberately do not.
                 Some(service) if has_selector(&service) => return Ok(()),
                 Some(_) => {}
-                None => unless_exists(self.services.create(&PostParams::default(), &wanted(&self.place)).await)?,
+                None => unless_exists(self.services.create(&PostParams::default(), &wanted(&self.instance)).await)?,
             }
             self.keep_slice().await?;
-            self.tidy().await
+            self.remove_stale_slices().await
         })
         .await
     }
 
     async fn keep_slice(&self) -> Result<(), Error> {
-        let mut wanted = slice(&self.place);
-        let name = slice_name(&self.place.host);
+        let mut wanted = slice(&self.instance);
+        let name = slice_name(&self.instance.host);
         match self.world.slice(NAMESPACE, &name) {
             None => unless_exists(self.slices.create(&PostParams::default(), &wanted).await),
-            Some(there) if is_same(&there, &wanted) => Ok(()),
-            Some(there) => {
-                wanted.metadata.resource_version.clone_from(&there.metadata.resource_version);
+            Some(existing) if is_same(&existing, &wanted) => Ok(()),
+            Some(existing) => {
+                wanted.metadata.resource_version.clone_from(&existing.metadata.resource_version);
                 Ok(self.slices.update(&PostParams::default(), &wanted).await.map(drop)?)
             }
         }
     }
 
     /// Removes the slices of instances that are gone.
-    async fn tidy(&mut self) -> Result<(), Error> {
+    async fn remove_stale_slices(&mut self) -> Result<(), Error> {
         let selection = ListParams::default().labels(format!("{}={ROLE}", synced::ROLE));
         let leases = self.leases.list(&selection).await?.items;
-        for (host, lease) in self.silence.read(&leases, Instant::now()) {
-            if host == self.place.host {
+        for (host, lease) in self.tracker.read(&leases, Instant::now()) {
+            if host == self.instance.host {
                 continue;
             }
             tracing::info!(host, "removed the endpoint of an instance whose lease expired");
@@ -155,8 +159,8 @@ impl Registrar {
     /// The API server rejected the request or is unavailable.
     pub async fn leave(&self) -> Result<(), Error> {
         context::untraced(async {
-            unless_gone(self.slices.delete(&slice_name(&self.place.host), &DeleteParams::default()).await)?;
-            let lease = format!("trireme-{ROLE}-{}", self.place.host);
+            unless_gone(self.slices.delete(&slice_name(&self.instance.host), &DeleteParams::default()).await)?;
+            let lease = format!("trireme-{ROLE}-{}", self.instance.host);
             unless_gone(self.leases.delete(&lease, &DeleteParams::default()).await)
         })
         .await
@@ -190,22 +194,22 @@ fn labels(all: &[(&str, &str)]) -> Option<BTreeMap<String, String>> {
 }
 
 /// Checks that the Service has the address that Pods query.
-fn is_asked(service: &Service, wanted: IpAddr) -> Result<(), Error> {
+fn check_cluster_ip(service: &Service, wanted: IpAddr) -> Result<(), Error> {
     let spec = service.spec.as_ref();
-    let mut there: Vec<&str> = spec
+    let mut existing: Vec<&str> = spec
         .into_iter()
         .flat_map(|s| s.cluster_ips.iter().flatten().chain(&s.cluster_ip))
         .map(String::as_str)
         .collect();
-    there.dedup();
-    if there.iter().any(|address| address.parse::<IpAddr>() == Ok(wanted)) {
+    existing.dedup();
+    if existing.iter().any(|address| address.parse::<IpAddr>() == Ok(wanted)) {
         return Ok(());
     }
-    Err(Error::Elsewhere { there: there.join(", "), wanted })
+    Err(Error::Elsewhere { there: existing.join(", "), wanted })
 }
 
 /// The desired DNS Service.
-fn wanted(place: &Place) -> Service {
+fn wanted(instance: &Instance) -> Service {
     let port = |name: &str, protocol: &str| ServicePort {
         name: Some(name.to_owned()),
         protocol: Some(protocol.to_owned()),
@@ -224,7 +228,7 @@ fn wanted(place: &Place) -> Service {
             ..ObjectMeta::default()
         },
         spec: Some(ServiceSpec {
-            cluster_ip: Some(place.cluster_ip.to_string()),
+            cluster_ip: Some(instance.cluster_ip.to_string()),
             ports: Some(vec![port("dns", "UDP"), port("dns-tcp", "TCP")]),
             ..ServiceSpec::default()
         }),
@@ -233,24 +237,24 @@ fn wanted(place: &Place) -> Service {
 }
 
 /// The slice of an instance.
-fn slice(place: &Place) -> EndpointSlice {
+fn slice(instance: &Instance) -> EndpointSlice {
     let port = |name: &str, protocol: &str| EndpointPort {
         name: Some(name.to_owned()),
         protocol: Some(protocol.to_owned()),
-        port: Some(i32::from(place.port)),
+        port: Some(i32::from(instance.port)),
         ..EndpointPort::default()
     };
     let conditions = EndpointConditions { ready: Some(true), serving: Some(true), terminating: Some(false) };
     EndpointSlice {
         metadata: ObjectMeta {
-            name: Some(slice_name(&place.host)),
+            name: Some(slice_name(&instance.host)),
             namespace: Some(NAMESPACE.to_owned()),
-            labels: labels(&[(SERVICE_NAME, NAME), KEPT_BY]),
+            labels: labels(&[(SERVICE_NAME, NAME), MANAGED_BY]),
             ..ObjectMeta::default()
         },
-        address_type: if place.address.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned(),
+        address_type: if instance.address.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned(),
         endpoints: Some(vec![Endpoint {
-            addresses: vec![place.address.to_string()],
+            addresses: vec![instance.address.to_string()],
             conditions: Some(conditions),
             ..Endpoint::default()
         }]),
@@ -258,16 +262,16 @@ fn slice(place: &Place) -> EndpointSlice {
     }
 }
 
-fn is_same(there: &EndpointSlice, wanted: &EndpointSlice) -> bool {
-    there.metadata.labels == wanted.metadata.labels
-        && there.address_type == wanted.address_type
-        && there.endpoints == wanted.endpoints
-        && there.ports == wanted.ports
+fn is_same(existing: &EndpointSlice, wanted: &EndpointSlice) -> bool {
+    existing.metadata.labels == wanted.metadata.labels
+        && existing.address_type == wanted.address_type
+        && existing.endpoints == wanted.endpoints
+        && existing.ports == wanted.ports
 }
 
 /// Tracks which instances have stopped renewing their Leases, by this host's clock.
 #[derive(Debug, Default)]
-struct Silence(HashMap<String, Seen>);
+struct LeaseTracker(HashMap<String, Seen>);
 
 #[derive(Debug)]
 struct Seen {
@@ -276,23 +280,23 @@ struct Seen {
     last: Instant,
 }
 
-impl Silence {
+impl LeaseTracker {
     /// Records the Leases that were read, and returns the holders that have not renewed for a Lease's duration, with
     /// their Leases. Only time between consecutive successful reads counts, since renewals also fail during an outage.
     fn read<'a>(&mut self, leases: &'a [Lease], now: Instant) -> Vec<(String, &'a Lease)> {
-        let mut silent = Vec::new();
+        let mut expired = Vec::new();
         let mut seen = HashMap::new();
         for lease in leases {
             let Some(host) = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()) else { continue };
             let steady = |seen: &Seen| seen.revision == lease.revision() && now - seen.last <= 2 * PERIOD;
             let since = self.0.get(&host).filter(|seen| steady(seen)).map_or(now, |seen| seen.since);
             if now - since >= synced::DURATION {
-                silent.push((host.clone(), lease));
+                expired.push((host.clone(), lease));
             }
             seen.insert(host, Seen { revision: lease.revision(), since, last: now });
         }
         self.0 = seen;
-        silent
+        expired
     }
 }
 
@@ -309,45 +313,45 @@ mod tests {
 
     /// Pods query the address that their kubelet is configured with, regardless of the Service's.
     #[test]
-    fn a_service_with_another_address_is_not_where_pods_ask() {
-        let place = |address: &str| Place {
+    fn a_service_with_another_cluster_ip_is_rejected() {
+        let instance = |address: &str| Instance {
             host: "a".to_owned(),
             address: address.parse().unwrap(),
             port: 53,
             cluster_ip: address.parse().unwrap(),
         };
-        let mut there = wanted(&place("10.96.0.10"));
-        is_asked(&there, place("10.96.0.10").cluster_ip).unwrap();
-        let said = is_asked(&there, place("10.96.0.53").cluster_ip).unwrap_err().to_string();
-        assert!(said.contains("10.96.0.10") && said.contains("10.96.0.53"), "{said}");
-        there.spec.as_mut().unwrap().cluster_ips = Some(vec!["10.96.0.10".to_owned(), "2001:db8:0::10".to_owned()]);
-        is_asked(&there, place("2001:db8::10").cluster_ip).unwrap();
+        let mut existing = wanted(&instance("10.96.0.10"));
+        check_cluster_ip(&existing, instance("10.96.0.10").cluster_ip).unwrap();
+        let message = check_cluster_ip(&existing, instance("10.96.0.53").cluster_ip).unwrap_err().to_string();
+        assert!(message.contains("10.96.0.10") && message.contains("10.96.0.53"), "{message}");
+        existing.spec.as_mut().unwrap().cluster_ips = Some(vec!["10.96.0.10".to_owned(), "2001:db8:0::10".to_owned()]);
+        check_cluster_ip(&existing, instance("2001:db8::10").cluster_ip).unwrap();
     }
 
     #[test]
-    fn who_does_not_renew_is_silent() {
-        let mut silence = Silence::default();
+    fn a_lease_that_is_not_renewed_expires() {
+        let mut tracker = LeaseTracker::default();
         let start = Instant::now();
-        let mut silent_after = None;
+        let mut expired_after = None;
         for step in 0_u32..6 {
             let leases = [lease("a", i64::from(step)), lease("b", 1)];
-            let silent = silence.read(&leases, start + step * PERIOD);
-            if let Some((host, _)) = silent.first() {
-                assert_eq!((host.as_str(), silent.len()), ("b", 1));
-                silent_after.get_or_insert(step * PERIOD);
+            let expired = tracker.read(&leases, start + step * PERIOD);
+            if let Some((host, _)) = expired.first() {
+                assert_eq!((host.as_str(), expired.len()), ("b", 1));
+                expired_after.get_or_insert(step * PERIOD);
             }
         }
-        assert_eq!(silent_after, Some(synced::DURATION));
+        assert_eq!(expired_after, Some(synced::DURATION));
     }
 
     /// No instance can renew while the API server is unavailable.
     #[test]
     fn time_without_reads_does_not_count() {
-        let mut silence = Silence::default();
+        let mut tracker = LeaseTracker::default();
         let start = Instant::now();
-        assert!(silence.read(&[lease("b", 1)], start).is_empty());
+        assert!(tracker.read(&[lease("b", 1)], start).is_empty());
         let back = start + 60 * PERIOD;
-        assert!(silence.read(&[lease("b", 1)], back).is_empty());
-        assert!(silence.read(&[lease("b", 1)], back + PERIOD).is_empty());
+        assert!(tracker.read(&[lease("b", 1)], back).is_empty());
+        assert!(tracker.read(&[lease("b", 1)], back + PERIOD).is_empty());
     }
 }

@@ -11,7 +11,7 @@ use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
 
 use crate::forward::Forwarder;
-use crate::register::{Place, ROLE, Registrar};
+use crate::register::{Instance, ROLE, Registrar};
 use crate::server::Names;
 use crate::view::Informers;
 use crate::writer::ZoneWriter;
@@ -19,9 +19,9 @@ use crate::zone::{PodNames, Zone};
 use crate::{Args, Error};
 
 /// How long this instance keeps serving after leaving the endpoints, so that every node's rules can catch up.
-const FAREWELL: Duration = Duration::from_secs(1);
+const DRAIN_DELAY: Duration = Duration::from_secs(1);
 /// The timeout for deregistering, and for the last responses afterwards.
-const LEAVING: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves until shutdown.
 ///
@@ -47,13 +47,13 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let (mut server, local) = names.listen(address).await?;
     tracing::info!(address = %local, "answering");
 
-    let mut registrar = place(&args, &host, local)?.map(|place| {
-        (Registrar::new(&client, place, informers.world()), context.health.flag("registered", Scope::Ready))
+    let mut registrar = instance(&args, &host, local)?.map(|instance| {
+        (Registrar::new(&client, instance, informers.world()), context.health.flag("registered", Scope::Ready))
     });
     context.serve_pages("0.0.0.0:9153", None).await?;
     report_progress(&client, host, &informers, &writer, &tasks);
 
-    let stay = async {
+    let registration = async {
         informers.synced().await;
         writer.synced().await;
         synced.pass();
@@ -65,17 +65,17 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     };
     tokio::select! {
         () = context.shutdown.cancelled() => {}
-        () = stay => {}
+        () = registration => {}
     }
     if let Some((registrar, _)) = &registrar {
-        match timeout(LEAVING, registrar.leave()).await {
-            Ok(Ok(())) => sleep(FAREWELL).await,
+        match timeout(SHUTDOWN_TIMEOUT, registrar.leave()).await {
+            Ok(Ok(())) => sleep(DRAIN_DELAY).await,
             // Without an API server the rules would not be updated anyway.
             Ok(Err(error)) => tracing::debug!(%error, "failed to remove this instance's endpoint"),
             Err(_) => tracing::debug!("timed out removing this instance's endpoint"),
         }
     }
-    let _ = timeout(LEAVING, server.shutdown_gracefully()).await;
+    let _ = timeout(SHUTDOWN_TIMEOUT, server.shutdown_gracefully()).await;
     Ok(())
 }
 
@@ -90,16 +90,16 @@ fn ways_back(args: &Args, address: SocketAddr) -> Vec<SocketAddr> {
 }
 
 /// Where Pods reach this instance; `None` if it should not register as an endpoint.
-fn place(args: &Args, host: &str, local: SocketAddr) -> Result<Option<Place>, Error> {
+fn instance(args: &Args, host: &str, local: SocketAddr) -> Result<Option<Instance>, Error> {
     if !args.register {
         return Ok(None);
     }
     let address = trireme_service::reachable_address(args.advertise_address, args.bind_address).ok_or_else(|| {
-        let reason = "this machine has no address that Pods could reach it under: name one, or say --register=false";
+        let reason = "this host has no address that Pods can reach: specify one, or pass --register=false";
         Error::Flag { flag: "advertise-address", value: String::new(), reason: reason.to_owned() }
     })?;
     let (host, port, cluster_ip) = (host.to_owned(), local.port(), args.cluster_dns);
-    Ok(Some(Place { host, address, port, cluster_ip }))
+    Ok(Some(Instance { host, address, port, cluster_ip }))
 }
 
 /// Reports in a Lease the revision up to which responses are current.

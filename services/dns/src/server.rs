@@ -21,7 +21,7 @@ use crate::forward::Forwarder;
 use crate::zone::Zone;
 
 /// The largest UDP response that crosses any network unfragmented, whatever size the client advertises.
-const LONGEST: u16 = 1232;
+const MAX_UDP_PAYLOAD: u16 = 1232;
 /// The idle timeout of a TCP client.
 const IDLE: Duration = Duration::from_secs(10);
 /// The number of responses buffered for a slow TCP client.
@@ -100,15 +100,20 @@ impl Names {
             return Reply::refused(ResponseCode::ServFail);
         }
         let Some(answer) = self.zone.answer(name, kind).filter(|_| synced) else {
-            let told = self.forwarder.ask(name, kind).await;
-            return Reply { code: told.code, answers: told.records, authority: told.authority, ..Reply::default() };
+            let forwarded = self.forwarder.ask(name, kind).await;
+            return Reply {
+                code: forwarded.code,
+                answers: forwarded.records,
+                authority: forwarded.authority,
+                ..Reply::default()
+            };
         };
         let mut reply = Reply { own: true, answers: answer.records, additional: answer.additional, ..Reply::default() };
         if let Some(target) = answer.outside {
-            let told = self.forwarder.ask(&target, kind).await;
-            reply.code = told.code;
-            reply.answers.extend(told.records);
-            reply.authority = told.authority;
+            let forwarded = self.forwarder.ask(&target, kind).await;
+            reply.code = forwarded.code;
+            reply.answers.extend(forwarded.records);
+            reply.authority = forwarded.authority;
         } else {
             if answer.missing {
                 reply.code = ResponseCode::NXDomain;
@@ -157,17 +162,17 @@ impl Names {
 #[async_trait]
 impl RequestHandler for Names {
     async fn handle_request<R: ResponseHandler, T: Time>(&self, request: &Request, mut client: R) -> ResponseInfo {
-        let begun = Instant::now();
+        let started = Instant::now();
         let reply = self.reply(request).await;
-        self.count(request, &reply, begun.elapsed());
+        self.count(request, &reply, started.elapsed());
 
         let mut metadata = Metadata::response_from_request(&request.metadata);
         metadata.response_code = reply.code;
         metadata.authoritative = reply.own;
         metadata.recursion_available = true;
-        let edns = request.edns.as_ref().map(|asked| {
+        let edns = request.edns.as_ref().map(|requested| {
             let mut edns = Edns::new();
-            edns.set_max_payload(asked.max_payload().clamp(512, LONGEST)).set_version(0);
+            edns.set_max_payload(requested.max_payload().clamp(512, MAX_UDP_PAYLOAD)).set_version(0);
             edns
         });
         let response = MessageResponseBuilder::new(&request.queries, edns.as_ref()).build(

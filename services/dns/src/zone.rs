@@ -19,17 +19,17 @@ const SCHEMA: &str = "1.1.0";
 /// The TTL of that record, in seconds.
 const SCHEMA_TTL: u32 = 28_800;
 /// The maximum length of a CNAME chain.
-const LONGEST_CHAIN: usize = 8;
+const MAX_CNAME_CHAIN: usize = 8;
 
-/// What becomes of the names of Pods by their address, `10-244-0-7.<namespace>.pod.<domain>`.
+/// How Pod names of the form `10-244-0-7.<namespace>.pod.<domain>` are resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum PodNames {
-    /// There are none.
+    /// Do not resolve Pod names.
     Disabled,
-    /// Every address has one in every namespace, whether there is such a Pod or not.
+    /// Resolve every address in every namespace, whether or not the Pod exists.
     #[default]
     Insecure,
-    /// Those of Pods that there are.
+    /// Resolve only the addresses of existing Pods.
     Verified,
 }
 
@@ -86,12 +86,12 @@ impl Held {
 
     /// The addresses that match the queried type, without duplicates.
     fn addresses(all: impl IntoIterator<Item = IpAddr>, kind: RecordType) -> Self {
-        let asked = |address: &IpAddr| match kind {
+        let is_requested = |address: &IpAddr| match kind {
             RecordType::A => address.is_ipv4(),
             RecordType::AAAA => address.is_ipv6(),
             _ => false,
         };
-        let mut addresses: Vec<IpAddr> = all.into_iter().filter(asked).collect();
+        let mut addresses: Vec<IpAddr> = all.into_iter().filter(is_requested).collect();
         addresses.sort_unstable();
         addresses.dedup();
         Self::Data(addresses.into_iter().map(address_data).collect(), Vec::new())
@@ -123,7 +123,7 @@ impl Zone {
         }
         let mut answer = Answer::default();
         let mut name = name.clone();
-        while answer.records.len() < LONGEST_CHAIN {
+        while answer.records.len() < MAX_CNAME_CHAIN {
             match self.held(&name, kind) {
                 None => {
                     answer.missing = true;

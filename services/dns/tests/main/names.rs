@@ -20,22 +20,22 @@ fn check(pod_names: PodNames, cases: &[(&str, &[&str])]) {
         let question = whole(question);
         let (name, kind) = question.split_once(' ').unwrap();
         let kind: RecordType = kind.parse().unwrap();
-        let said = match zone.answer(&Name::from_ascii(name).unwrap(), kind) {
+        let actual = match zone.answer(&Name::from_ascii(name).unwrap(), kind) {
             None => vec!["ELSEWHERE".to_owned()],
             Some(answer) => {
-                let mut said: Vec<String> = answer.records.iter().map(ToString::to_string).collect();
-                said.extend(answer.additional.iter().map(|record| format!("+ {record}")));
-                said.extend(answer.outside.iter().map(|name| format!("-> {name}")));
+                let mut actual: Vec<String> = answer.records.iter().map(ToString::to_string).collect();
+                actual.extend(answer.additional.iter().map(|record| format!("+ {record}")));
+                actual.extend(answer.outside.iter().map(|name| format!("-> {name}")));
                 match answer.missing {
-                    true => said.push("NXDOMAIN".to_owned()),
-                    false if said.is_empty() => said.push("NODATA".to_owned()),
+                    true => actual.push("NXDOMAIN".to_owned()),
+                    false if actual.is_empty() => actual.push("NODATA".to_owned()),
                     false => {}
                 }
-                said
+                actual
             }
         };
         let expected: Vec<String> = expected.iter().map(|line| whole(line)).collect();
-        assert_eq!(said, expected, "{question}");
+        assert_eq!(actual, expected, "{question}");
     }
 }
 
@@ -151,7 +151,7 @@ fn a_headless_service() {
 }
 
 #[test]
-fn a_name_for_something_outside() {
+fn external_name_services() {
     let foo = "foo.default.svc@ 5 IN CNAME www.example.com.";
     let ring = "ring.default.svc@ 5 IN CNAME ring.default.svc@";
     check(
@@ -191,7 +191,7 @@ fn any_case() {
 
 /// Empty non-terminals exist (RFC 8020), and there are no wildcards.
 #[test]
-fn what_is_between() {
+fn empty_non_terminals_exist() {
     let soa = "cluster.local. 5 IN SOA ns.dns@ hostmaster@ 1 7200 1800 86400 5";
     check(
         PodNames::Insecure,

@@ -20,11 +20,11 @@ use crate::objects::zone;
 
 /// A resolver that knows `example.com`, and counts its queries.
 #[derive(Clone, Default)]
-struct Outside {
-    asked: Arc<AtomicUsize>,
+struct Upstream {
+    queries: Arc<AtomicUsize>,
 }
 
-impl Outside {
+impl Upstream {
     async fn serve(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -48,7 +48,7 @@ impl Outside {
     }
 
     fn answer(&self, question: &[u8], short: bool) -> Vec<u8> {
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.queries.fetch_add(1, Ordering::SeqCst);
         let question = Message::from_vec(question).unwrap();
         let query = question.queries[0].clone();
         let mut answer = Message::response(question.metadata.id, OpCode::Query);
@@ -83,13 +83,13 @@ async fn write(stream: &mut TcpStream, message: &[u8]) {
     stream.write_all(message).await.unwrap();
 }
 
-struct Stage {
+struct Fixture {
     server: Server<Names>,
     address: SocketAddr,
     synced: Arc<AtomicBool>,
 }
 
-impl Stage {
+impl Fixture {
     async fn new(upstreams: Vec<SocketAddr>) -> Self {
         let synced = Arc::new(AtomicBool::new(true));
         let (seen, forwarder) = (synced.clone(), Forwarder::new(Upstreams::Named(upstreams), Vec::new()));
@@ -112,7 +112,7 @@ impl Stage {
         Message::from_vec(&timeout(TIMEOUT, read(&mut stream)).await.expect("an answer")).unwrap()
     }
 
-    async fn ask(&self, name: &str, kind: RecordType) -> Message {
+    async fn query(&self, name: &str, kind: RecordType) -> Message {
         self.udp(&question(name, kind)).await
     }
 }
@@ -132,8 +132,8 @@ fn addresses(message: &Message) -> Vec<String> {
 
 #[tokio::test]
 async fn the_clusters_names() {
-    let stage = Stage::new(Vec::new()).await;
-    let found = stage.ask("KUBERNETES.default.svc.cluster.local.", RecordType::A).await;
+    let fixture = Fixture::new(Vec::new()).await;
+    let found = fixture.query("KUBERNETES.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(addresses(&found), ["10.3.0.1"]);
     let head = found.metadata;
     assert_eq!((head.id, head.response_code, head.truncation), (7, ResponseCode::NoError, false));
@@ -142,7 +142,7 @@ async fn the_clusters_names() {
 
     // A negative response carries the zone's SOA, which sets how long to cache it (RFC 2308).
     for (name, code) in [("kubernetes", ResponseCode::NoError), ("gone", ResponseCode::NXDomain)] {
-        let absent = stage.ask(&format!("{name}.default.svc.cluster.local."), RecordType::AAAA).await;
+        let absent = fixture.query(&format!("{name}.default.svc.cluster.local."), RecordType::AAAA).await;
         assert_eq!((absent.metadata.response_code, absent.answers.len()), (code, 0), "{name}");
         assert_eq!(absent.authorities.len(), 1);
         assert_eq!(absent.authorities[0].name.to_ascii(), "cluster.local.");
@@ -151,81 +151,81 @@ async fn the_clusters_names() {
 }
 
 #[tokio::test]
-async fn what_is_too_long_for_udp_is_cut_and_whole_over_tcp() {
-    let outside = Outside::default().serve().await;
-    let stage = Stage::new(vec![outside]).await;
+async fn long_responses_are_truncated_over_udp_and_complete_over_tcp() {
+    let outside = Upstream::default().serve().await;
+    let fixture = Fixture::new(vec![outside]).await;
     let mut question = question("many.example.com.", RecordType::A);
-    let cut = stage.udp(&question).await;
+    let cut = fixture.udp(&question).await;
     assert!(cut.metadata.truncation && cut.answers.len() < 100 && cut.to_vec().unwrap().len() <= 512);
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     question.edns = Some(edns);
-    let longer = stage.udp(&question).await;
+    let longer = fixture.udp(&question).await;
     assert!(longer.metadata.truncation && longer.answers.len() > cut.answers.len());
     assert!(longer.edns.is_some() && longer.to_vec().unwrap().len() <= 1232);
-    let whole = stage.tcp(&question).await;
+    let whole = fixture.tcp(&question).await;
     assert!(!whole.metadata.truncation);
     assert_eq!(whole.answers.len(), 100);
 }
 
 #[tokio::test]
-async fn other_names_are_asked_elsewhere_and_kept() {
-    let outside = Outside::default();
+async fn external_names_are_forwarded_and_cached() {
+    let outside = Upstream::default();
     let first = outside.serve().await;
     // One of two resolvers is dead.
     let dead = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let stage = Stage::new(vec![dead.local_addr().unwrap(), first]).await;
+    let fixture = Fixture::new(vec![dead.local_addr().unwrap(), first]).await;
     for _ in 0..3 {
-        let found = stage.ask("www.example.com.", RecordType::A).await;
+        let found = fixture.query("www.example.com.", RecordType::A).await;
         assert_eq!((addresses(&found), found.metadata.authoritative), (vec!["192.0.2.53".to_owned()], false));
     }
-    assert_eq!(outside.asked.load(Ordering::SeqCst), 1);
-    let gone = stage.ask("gone.example.com.", RecordType::A).await;
+    assert_eq!(outside.queries.load(Ordering::SeqCst), 1);
+    let gone = fixture.query("gone.example.com.", RecordType::A).await;
     assert_eq!(gone.metadata.response_code, ResponseCode::NXDomain);
     assert_eq!(gone.authorities[0].name.to_ascii(), "example.com.");
     // 2.5: a CNAME comes with its target's records.
-    let alias = stage.ask("foo.default.svc.cluster.local.", RecordType::A).await;
+    let alias = fixture.query("foo.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(addresses(&alias), ["192.0.2.53", "www.example.com."]);
     assert_eq!(alias.answers[0].record_type(), RecordType::CNAME);
 }
 
 #[tokio::test]
 async fn without_another_resolver_other_names_fail() {
-    let stage = Stage::new(Vec::new()).await;
-    assert_eq!(stage.ask("www.example.com.", RecordType::A).await.metadata.response_code, ResponseCode::ServFail);
+    let fixture = Fixture::new(Vec::new()).await;
+    assert_eq!(fixture.query("www.example.com.", RecordType::A).await.metadata.response_code, ResponseCode::ServFail);
 }
 
 #[tokio::test]
-async fn before_the_cluster_is_known_nothing_is_denied() {
-    let outside = Outside::default().serve().await;
-    let stage = Stage::new(vec![outside]).await;
-    stage.synced.store(false, Ordering::SeqCst);
+async fn no_nxdomain_before_the_cache_has_synced() {
+    let outside = Upstream::default().serve().await;
+    let fixture = Fixture::new(vec![outside]).await;
+    fixture.synced.store(false, Ordering::SeqCst);
     for name in ["kubernetes", "gone"] {
-        let answer = stage.ask(&format!("{name}.default.svc.cluster.local."), RecordType::A).await;
+        let answer = fixture.query(&format!("{name}.default.svc.cluster.local."), RecordType::A).await;
         assert_eq!((answer.metadata.response_code, answer.answers.len()), (ResponseCode::ServFail, 0));
     }
     // An upstream resolver would deny that a Service's address has a name.
-    let back = stage.ask("1.0.3.10.in-addr.arpa.", RecordType::PTR).await;
+    let back = fixture.query("1.0.3.10.in-addr.arpa.", RecordType::PTR).await;
     assert_eq!(back.metadata.response_code, ResponseCode::ServFail);
-    assert_eq!(addresses(&stage.ask("www.example.com.", RecordType::A).await), ["192.0.2.53"]);
+    assert_eq!(addresses(&fixture.query("www.example.com.", RecordType::A).await), ["192.0.2.53"]);
 }
 
 #[tokio::test]
-async fn what_is_not_served() {
-    let mut stage = Stage::new(Vec::new()).await;
+async fn unsupported_queries_are_rejected() {
+    let mut fixture = Fixture::new(Vec::new()).await;
     let name = "kubernetes.default.svc.cluster.local.";
-    assert_eq!(stage.ask(name, RecordType::AXFR).await.metadata.response_code, ResponseCode::Refused);
+    assert_eq!(fixture.query(name, RecordType::AXFR).await.metadata.response_code, ResponseCode::Refused);
     let mut chaos = question(name, RecordType::TXT);
     chaos.queries[0].set_query_class(DNSClass::CH);
-    assert_eq!(stage.udp(&chaos).await.metadata.response_code, ResponseCode::Refused);
+    assert_eq!(fixture.udp(&chaos).await.metadata.response_code, ResponseCode::Refused);
     let mut notify = question(name, RecordType::SOA);
     notify.metadata.op_code = OpCode::Notify;
-    assert_eq!(stage.udp(&notify).await.metadata.response_code, ResponseCode::NotImp);
+    assert_eq!(fixture.udp(&notify).await.metadata.response_code, ResponseCode::NotImp);
     let mut future = question(name, RecordType::A);
     let mut edns = Edns::new();
     edns.set_version(1);
     future.edns = Some(edns);
     // This code has two names, and the decoder returns the other one.
-    assert_eq!(u16::from(stage.udp(&future).await.metadata.response_code), u16::from(ResponseCode::BADVERS));
-    timeout(TIMEOUT, stage.server.shutdown_gracefully()).await.expect("it ends").unwrap();
+    assert_eq!(u16::from(fixture.udp(&future).await.metadata.response_code), u16::from(ResponseCode::BADVERS));
+    timeout(TIMEOUT, fixture.server.shutdown_gracefully()).await.expect("it ends").unwrap();
 }
