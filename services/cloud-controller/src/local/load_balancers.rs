@@ -76,8 +76,8 @@ impl LocalLoadBalancers {
         let published = self.publisher.send(publisher::Publish { service: service.clone(), address }).await?;
 
         let mut warnings = Vec::new();
-        if let Some(Rejected(why)) = allocation.unmet_request {
-            warnings.push(Warning { reason: "AddressUnavailable", message: format!("Keeping {address}: {why}") });
+        if let Some(Rejected(problem)) = allocation.unmet_request {
+            warnings.push(Warning { reason: "AddressUnavailable", message: format!("Keeping {address}: {problem}") });
         }
         for (port, holder) in published.iter().filter_map(|(port, holder)| Some((port, holder.as_ref()?))) {
             let message = format!(
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_enforced_is_rejected() {
-        let check = |service| check_supported(&from_json(&service)).map_err(|Rejected(why)| why);
+        let check = |service| check_supported(&from_json(&service)).map_err(|Rejected(problem)| problem);
         let annotated = json!({"annotations": {SOURCE_RANGES_ANNOTATION: "10.0.0.0/8"}});
         assert!(check(json!({"metadata": annotated})).unwrap_err().contains("spec.loadBalancerSourceRanges"));
         assert_eq!(check(json!({"metadata": annotated, "spec": {"loadBalancerSourceRanges": ["10.0.0.0/8"]}})), Ok(()));

@@ -125,7 +125,9 @@ mod tests {
     }
 
     fn choose(requested: &str, others: &[Arc<Service>], rows: &[(&str, u8)]) -> Result<Ipv4Addr, String> {
-        pool().choose(&service("new", requested, None), others, &[&allocations(rows)]).map_err(|Rejected(why)| why)
+        pool()
+            .choose(&service("new", requested, None), others, &[&allocations(rows)])
+            .map_err(|Rejected(problem)| problem)
     }
 
     #[test]

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_begins_the_delay_anew() {
+    fn a_restart_resets_the_delay() {
         let states = states_of_b(&[(0, "ab"), (1, "a"), (20, "ab"), (21, "a"), (50, "a")]);
         assert!(!states.contains(&Some(State::Removed)), "{states:?}");
     }
