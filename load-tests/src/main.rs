@@ -29,29 +29,29 @@ use trireme_testkit::{Cluster, Collector, Options};
 /// The number of Pods, which are started one at a time.
 const PODS: usize = 10;
 
-/// Figures of Trireme.
+/// Trireme's benchmarks.
 #[derive(Parser)]
 #[command(name = "figures")]
 struct Cli {
     #[command(subcommand)]
-    what: What,
+    benchmark: Benchmark,
 }
 
 #[derive(Subcommand)]
-enum What {
-    /// An instance of one node: times to ready, idle memory, the time of a Pod.
+enum Benchmark {
+    /// Startup time, idle memory and Pod latency of a single-node cluster.
     Node,
-    /// Requests a second with none, few and all traces recorded.
+    /// Requests per second with no, some and all traces sampled.
     Tracing {
-        /// How often each has its turn.
+        /// Number of rounds per sampling rate.
         #[arg(long, default_value_t = 24)]
         rounds: usize,
     },
-    /// Controller workers, one to eight of them.
+    /// Throughput and memory with one to eight controller workers.
     Workers(workers::Options),
     /// Write throughput with and without the recorder, and history queries as the database grows.
     Recorder(recorder::Options),
-    /// Our API server beside kube-apiserver, each over its own store.
+    /// Trireme's API server compared with kube-apiserver, each with its own store.
     Api(api::Options),
 }
 
@@ -59,12 +59,12 @@ fn main() -> anyhow::Result<()> {
     // Installing it a second time fails harmlessly.
     let _installed_before = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    match Cli::parse().what {
-        What::Node => node(&runtime),
-        What::Tracing { rounds } => runtime.block_on(tracing::measure(rounds)),
-        What::Workers(options) => runtime.block_on(workers::measure(&options)),
-        What::Recorder(options) => runtime.block_on(recorder::measure(&options)),
-        What::Api(options) => runtime.block_on(api::measure(&options)),
+    match Cli::parse().benchmark {
+        Benchmark::Node => node(&runtime),
+        Benchmark::Tracing { rounds } => runtime.block_on(tracing::measure(rounds)),
+        Benchmark::Workers(options) => runtime.block_on(workers::measure(&options)),
+        Benchmark::Recorder(options) => runtime.block_on(recorder::measure(&options)),
+        Benchmark::Api(options) => runtime.block_on(api::measure(&options)),
     }
 }
 

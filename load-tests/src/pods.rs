@@ -19,18 +19,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Prints medians.
 pub(crate) async fn measure(cluster: &Cluster, collector: &Collector) -> anyhow::Result<()> {
     let pods: Api<Pod> = Api::default_namespaced(crate::client(cluster).await?);
-    let (mut whole, mut ours) = (Vec::new(), Vec::new());
+    let (mut whole, mut trireme_side) = (Vec::new(), Vec::new());
     for i in 0..crate::PODS {
         let name = format!("figure-{i}");
-        let (begun, running) = tokio::time::timeout(TIMEOUT, run(&pods, &name)).await.context("not in time")??;
+        let (started, running) = tokio::time::timeout(TIMEOUT, run(&pods, &name)).await.context("not in time")??;
         pods.delete(&name, &DeleteParams::default().grace_period(0)).await?;
         let spans = trace(collector, &name).await?;
-        let runtime = covered(&spans, begun, running);
-        whole.push(running - begun);
-        ours.push(running - begun - runtime);
+        let runtime = covered(&spans, started, running);
+        whole.push(running - started);
+        trireme_side.push(running - started - runtime);
     }
     println!("| one Pod from POST to Running seen by a watch, median of {} | {} ms |", crate::PODS, median(&mut whole));
-    println!("| of that, outside of every call of the runtime | {} ms |", median(&mut ours));
+    println!("| of that, outside of every call of the runtime | {} ms |", median(&mut trireme_side));
     Ok(())
 }
 
@@ -45,13 +45,13 @@ async fn run(pods: &Api<Pod>, name: &str) -> anyhow::Result<(u64, u64)> {
             "containers": [{ "name": "pause", "image": "trireme.local/pause:1" }],
         },
     }))?;
-    let begun = now()?;
+    let started = now()?;
     pods.create(&PostParams::default(), &pod).await?;
     while let Some(event) = watch.next().await {
         if let WatchEvent::Added(pod) | WatchEvent::Modified(pod) = event?
             && pod.status.and_then(|s| s.phase).is_some_and(|p| p == "Running")
         {
-            return Ok((begun, now()?));
+            return Ok((started, now()?));
         }
     }
     bail!("the watch ended")

@@ -36,11 +36,11 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn work_is_seen() -> anyhow::Result<()> {
+    fn cpu_time_is_measured() -> anyhow::Result<()> {
         let own = [i32::try_from(std::process::id())?];
         let (used, busy) = (super::used(&own)?, super::busy()?);
-        let begun = Instant::now();
-        while begun.elapsed() < Duration::from_secs(10) && super::used(&own)? < used + 0.1 {}
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(10) && super::used(&own)? < used + 0.1 {}
         assert!(super::used(&own)? >= used + 0.1);
         // The kernel's total may lag by one tick.
         assert!(super::busy()? >= busy + 0.05);

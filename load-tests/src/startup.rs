@@ -17,17 +17,17 @@ pub(crate) fn measure(runtime: &tokio::runtime::Runtime) -> anyhow::Result<Clust
     let cluster = Cluster::new(Options::default())?;
     let (api, node) = std::thread::scope(|scope| {
         let up = scope.spawn(|| cluster.start());
-        let asked = runtime.block_on(async { tokio::time::timeout(TIMEOUT, ask(&cluster)).await });
+        let ready_times = runtime.block_on(async { tokio::time::timeout(TIMEOUT, wait_ready(&cluster)).await });
         up.join().map_err(|_| anyhow::anyhow!("`trireme up` panicked"))??;
-        asked.context("not ready in time")?
+        ready_times.context("not ready in time")?
     })?;
-    let begun = first_start(&cluster)?;
-    println!("| start of the first process to the API ready | {:.2} s |", api.duration_since(begun)?.as_secs_f64());
-    println!("| start of the first process to the node Ready | {:.2} s |", node.duration_since(begun)?.as_secs_f64());
+    let started = first_start(&cluster)?;
+    println!("| start of the first process to the API ready | {:.2} s |", api.duration_since(started)?.as_secs_f64());
+    println!("| start of the first process to the node Ready | {:.2} s |", node.duration_since(started)?.as_secs_f64());
     Ok(cluster)
 }
 
-async fn ask(cluster: &Cluster) -> anyhow::Result<(SystemTime, SystemTime)> {
+async fn wait_ready(cluster: &Cluster) -> anyhow::Result<(SystemTime, SystemTime)> {
     let client = loop {
         match crate::client(cluster).await {
             Ok(client) => break client,

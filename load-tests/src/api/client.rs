@@ -41,8 +41,8 @@ impl Access {
     /// Connects as an administrator to this loopback port.
     pub(super) fn new(pki: &Pki, port: u16) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
-        for authority in CertificateDer::pem_file_iter(pki.authority_file(AuthorityName::Cluster))? {
-            roots.add(authority?)?;
+        for ca in CertificateDer::pem_file_iter(pki.authority_file(AuthorityName::Cluster))? {
+            roots.add(ca?)?;
         }
         let Pair { cert, key } = pki.issue(&Identity::user("figures", Some("system:masters")))?;
         let chain: Vec<_> = CertificateDer::pem_file_iter(cert)?.collect::<Result<_, _>>()?;
@@ -79,16 +79,16 @@ impl Client {
             .body(Full::new(body))?;
         let (head, body) = self.sender.clone().send_request(request).await?.into_parts();
         if !head.status.is_success() {
-            let said = body.collect().await?.to_bytes();
-            bail!("{method} {path}: {}: {}", head.status, String::from_utf8_lossy(&said));
+            let text = body.collect().await?.to_bytes();
+            bail!("{method} {path}: {}: {}", head.status, String::from_utf8_lossy(&text));
         }
         Ok(body)
     }
 
     /// Sends a request, and reads and discards the whole response.
-    pub(super) async fn ask(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<()> {
-        let mut answer = self.open(method, path, body).await?;
-        while let Some(frame) = answer.frame().await {
+    pub(super) async fn send(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<()> {
+        let mut response = self.open(method, path, body).await?;
+        while let Some(frame) = response.frame().await {
             frame?;
         }
         Ok(())

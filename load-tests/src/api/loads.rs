@@ -15,16 +15,16 @@ use super::client::Client;
 /// The duration of a turn.
 const TURN: Duration = Duration::from_secs(2);
 /// The range of request numbers of each turn, which keeps them unique across turns.
-const MOST_OF_A_TURN: usize = 1_000_000;
+const REQUESTS_PER_TURN: usize = 1_000_000;
 /// Namespaces and how many Pods each has.
-const STOCK: [(&str, usize); 3] = [("few", 500), ("many", 5000), ("watched", 1)];
+const SEED_PODS: [(&str, usize); 3] = [("few", 500), ("many", 5000), ("watched", 1)];
 /// The namespace in which Pods are created.
-const NURSERY: &str = "nursery";
+const CREATE_NAMESPACE: &str = "nursery";
 
 /// The Pod that is watched.
 pub(super) const WATCHED: &str = "/api/v1/namespaces/watched/pods/pod-0";
 /// The Pod list of its namespace, which has no other Pods.
-pub(super) const AROUND_WATCHED: &str = "/api/v1/namespaces/watched/pods";
+pub(super) const WATCHED_LIST: &str = "/api/v1/namespaces/watched/pods";
 
 /// Clients that repeat one request, each waiting for its response.
 pub(super) struct Load {
@@ -46,7 +46,7 @@ pub(super) const LOADS: [Load; 5] = [
     Load {
         name: "create of a Pod",
         clients: 8,
-        request: |client, number| (Method::POST, pods_path(NURSERY), pod(&format!("pod-{client}-{number}"))),
+        request: |client, number| (Method::POST, pods_path(CREATE_NAMESPACE), pod(&format!("pod-{client}-{number}"))),
     },
     Load {
         name: "patch of a Pod",
@@ -58,51 +58,51 @@ pub(super) const LOADS: [Load; 5] = [
 impl Load {
     /// Runs one turn. Returns the number of completed requests and the elapsed seconds.
     pub(super) async fn run(&self, clients: &[Client], turn: usize) -> anyhow::Result<(f64, f64)> {
-        let begun = Instant::now();
-        let asking = clients.iter().take(self.clients).enumerate().map(|(client, connection)| async move {
-            let mut answered = 0;
-            while begun.elapsed() < TURN {
-                let (method, path, body) = (self.request)(client, turn * MOST_OF_A_TURN + answered);
-                connection.ask(method, &path, body).await?;
-                answered += 1;
+        let started = Instant::now();
+        let requests = clients.iter().take(self.clients).enumerate().map(|(client, connection)| async move {
+            let mut completed = 0;
+            while started.elapsed() < TURN {
+                let (method, path, body) = (self.request)(client, turn * REQUESTS_PER_TURN + completed);
+                connection.send(method, &path, body).await?;
+                completed += 1;
             }
-            anyhow::Ok(answered)
+            anyhow::Ok(completed)
         });
-        let answered: usize = try_join_all(asking).await?.into_iter().sum();
-        Ok((answered as f64, begun.elapsed().as_secs_f64()))
+        let completed: usize = try_join_all(requests).await?.into_iter().sum();
+        Ok((completed as f64, started.elapsed().as_secs_f64()))
     }
 }
 
 /// Creates the objects that the loads work on.
-pub(super) async fn stock(clients: &[Client]) -> anyhow::Result<()> {
+pub(super) async fn seed(clients: &[Client]) -> anyhow::Result<()> {
     let Some(first) = clients.first() else { return Ok(()) };
-    for namespace in STOCK.iter().map(|(name, _)| *name).chain([NURSERY]) {
+    for namespace in SEED_PODS.iter().map(|(name, _)| *name).chain([CREATE_NAMESPACE]) {
         let object = json!({"metadata": {"name": namespace}}).to_string();
-        first.ask(Method::POST, "/api/v1/namespaces", object.into()).await?;
+        first.send(Method::POST, "/api/v1/namespaces", object.into()).await?;
         // No controller creates the default ServiceAccount here, and Pods are rejected without it.
         let accounts = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
         let object = json!({"metadata": {"name": "default"}}).to_string();
-        first.ask(Method::POST, &accounts, object.into()).await?;
+        first.send(Method::POST, &accounts, object.into()).await?;
     }
-    for (namespace, count) in STOCK {
+    for (namespace, count) in SEED_PODS {
         let path = pods_path(namespace);
-        let making = clients.iter().enumerate().map(|(client, connection)| {
+        let creations = clients.iter().enumerate().map(|(client, connection)| {
             let path = &path;
             async move {
                 for number in (client..count).step_by(clients.len()) {
-                    connection.ask(Method::POST, path, pod(&format!("pod-{number}"))).await?;
+                    connection.send(Method::POST, path, pod(&format!("pod-{number}"))).await?;
                 }
                 anyhow::Ok(())
             }
         });
-        try_join_all(making).await?;
+        try_join_all(creations).await?;
     }
     Ok(())
 }
 
 /// Deletes the objects that a turn created.
 pub(super) async fn clear(client: &Client) -> anyhow::Result<()> {
-    client.ask(Method::DELETE, &pods_path(NURSERY), Bytes::new()).await
+    client.send(Method::DELETE, &pods_path(CREATE_NAMESPACE), Bytes::new()).await
 }
 
 /// A merge patch that changes something every time.

@@ -7,12 +7,12 @@
 //! All traffic is on loopback, with at most eight concurrent requests, 5,501 Pods plus those that a turn adds, and
 //! `--watchers` watchers.
 
-mod audience;
 mod client;
 mod loads;
 mod machine;
 mod server;
 mod table;
+mod watchers;
 
 use std::{
     path::PathBuf,
@@ -25,12 +25,12 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use trireme_pki::Pki;
 
 use crate::{memory::Memory, processor};
-use audience::Audience;
 use client::Client;
-use loads::{AROUND_WATCHED, LOADS, WATCHED};
+use loads::{LOADS, WATCHED, WATCHED_LIST};
 use machine::{Machine, Moment};
-use server::{Programs, Server};
+use server::{Binaries, Server};
 use table::{Table, median};
+use watchers::Watchers;
 
 /// How many times both are started, each time on an empty store.
 const STARTS: usize = 5;
@@ -39,26 +39,26 @@ const CLIENTS: usize = 8;
 /// The number of events that each watcher receives per turn.
 const EVENTS: usize = 10;
 /// Lets a turn's background work finish, so that its CPU time does not count for the next turn.
-const AFTERMATH: Duration = Duration::from_millis(500);
+const COOLDOWN: Duration = Duration::from_millis(500);
 /// The idle time before memory is measured. A garbage-collected runtime releases memory late.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// How much is measured.
+/// Options of the API server benchmark.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// How often each has its turn.
+    /// Number of rounds per server.
     #[arg(long, default_value_t = 7)]
     rounds: usize,
-    /// Watchers of one Pod.
+    /// Number of watchers of one Pod.
     #[arg(long, default_value_t = 5000)]
     watchers: usize,
-    /// Rounds with watchers.
+    /// Number of rounds with watchers.
     #[arg(long, default_value_t = 3)]
     watcher_rounds: usize,
-    /// The etcd to measure against.
+    /// Path of the etcd binary to compare with.
     #[arg(long, env = "ETCD")]
     etcd: PathBuf,
-    /// The kube-apiserver to measure against.
+    /// Path of the kube-apiserver binary to compare with.
     #[arg(long, env = "KUBE_APISERVER")]
     kube_apiserver: PathBuf,
 }
@@ -70,7 +70,7 @@ struct Side {
 }
 
 /// Both servers and their results. The first is Trireme's.
-struct Contest {
+struct Comparison {
     sides: [Side; 2],
     table: Table,
     machine: Machine,
@@ -81,49 +81,49 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     // Each watcher is a connection.
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files, files)?;
-    let machine = Machine::look().await?;
-    let folder = tempfile::tempdir()?;
-    let pki = Pki::open(folder.path())?;
-    let mut contest = Contest::begin(&programs(options)?, &pki, machine).await?;
+    let machine = Machine::sample().await?;
+    let dir = tempfile::tempdir()?;
+    let pki = Pki::open(dir.path())?;
+    let mut comparison = Comparison::begin(&binaries(options)?, &pki, machine).await?;
     tokio::time::sleep(IDLE).await;
-    contest.memory("idle", resident)?;
-    for side in &contest.sides {
-        loads::stock(&side.clients).await?;
+    comparison.memory("idle", resident)?;
+    for side in &comparison.sides {
+        loads::seed(&side.clients).await?;
     }
     // This round only warms up.
-    contest.round(0, false).await?;
+    comparison.round(0, false).await?;
     for round in 1..=options.rounds {
-        contest.round(round, true).await?;
+        comparison.round(round, true).await?;
     }
     tokio::time::sleep(IDLE).await;
-    contest.memory("with 5,501 Pods", resident)?;
-    contest.memory("at most", Memory::peak)?;
+    comparison.memory("with 5,501 Pods", resident)?;
+    comparison.memory("at most", Memory::peak)?;
     for round in 0..options.watcher_rounds {
         for side in order(round) {
-            contest.events(side, options.watchers).await?;
+            comparison.events(side, options.watchers).await?;
         }
     }
-    println!("{}\n\n{}", contest.machine.told()?, contest.table);
+    println!("{}\n\n{}", comparison.machine.description()?, comparison.table);
     Ok(())
 }
 
 /// The binaries of both sides.
-fn programs(options: &Options) -> anyhow::Result<[Programs; 2]> {
+fn binaries(options: &Options) -> anyhow::Result<[Binaries; 2]> {
     let trireme = trireme_testkit::program()?;
-    let ours = Programs {
+    let trireme_side = Binaries {
         store: trireme.with_file_name("trireme-store"),
         store_health: "/readyz",
         api: trireme.with_file_name("trireme-apiserver"),
         // The OS picks a free port.
         own: &["--resources-port=0"],
     };
-    let theirs = Programs {
+    let upstream_side = Binaries {
         store: options.etcd.clone(),
         store_health: "/health",
         api: options.kube_apiserver.clone(),
         own: &[],
     };
-    Ok([ours, theirs])
+    Ok([trireme_side, upstream_side])
 }
 
 fn resident(pid: i32) -> anyhow::Result<f64> {
@@ -135,21 +135,21 @@ fn order(round: usize) -> [usize; 2] {
     if round.is_multiple_of(2) { [0, 1] } else { [1, 0] }
 }
 
-impl Contest {
-    /// Starts both several times, and keeps the last ones.
-    async fn begin(programs: &[Programs; 2], pki: &Pki, machine: Machine) -> anyhow::Result<Self> {
+impl Comparison {
+    /// Starts both servers several times, and leaves the last pair running.
+    async fn begin(binaries: &[Binaries; 2], pki: &Pki, machine: Machine) -> anyhow::Result<Self> {
         let mut table = Table::default();
         let mut started = [None, None];
         for round in 0..STARTS {
             started = [None, None];
             for side in order(round) {
-                let server = Server::start(&programs[side], pki).await?;
-                table.note("start to ready, seconds", side, server.readied.as_secs_f64());
+                let server = Server::start(&binaries[side], pki).await?;
+                table.record("start to ready, seconds", side, server.readied.as_secs_f64());
                 started[side] = Some(Side { clients: server.clients(CLIENTS).await?, server });
             }
         }
-        let [Some(ours), Some(theirs)] = started else { bail!("nothing was started") };
-        Ok(Self { sides: [ours, theirs], table, machine })
+        let [Some(trireme_side), Some(upstream_side)] = started else { bail!("nothing was started") };
+        Ok(Self { sides: [trireme_side, upstream_side], table, machine })
     }
 
     /// The process IDs of both sides.
@@ -163,14 +163,14 @@ impl Contest {
             for side in order(round) {
                 let own = self.pids();
                 let Side { server, clients } = &self.sides[side];
-                let (begun, before) = (Moment::now(&own)?, processor::used(&server.pids())?);
-                let (answered, seconds) = load.run(clients, round).await?;
-                tokio::time::sleep(AFTERMATH).await;
+                let (started, before) = (Moment::now(&own)?, processor::used(&server.pids())?);
+                let (completed, seconds) = load.run(clients, round).await?;
+                tokio::time::sleep(COOLDOWN).await;
                 let used = processor::used(&server.pids())? - before;
                 if counts {
-                    self.machine.note(&begun, &own)?;
-                    self.table.note(&format!("{}, a second", load.name), side, answered / seconds);
-                    self.table.note(&format!("{}, processor ms", load.name), side, used * 1e3 / answered);
+                    self.machine.record(&started, &own)?;
+                    self.table.record(&format!("{}, a second", load.name), side, completed / seconds);
+                    self.table.record(&format!("{}, processor ms", load.name), side, used * 1e3 / completed);
                 }
                 loads::clear(clients.first().context("no client")?).await?;
             }
@@ -184,29 +184,29 @@ impl Contest {
         let server = &self.sides[side].server;
         // The load clients have been idle for a long time, so the server may have closed their connections.
         let client = server.access.connect().await?;
-        let audience = Audience::gather(&server.access, AROUND_WATCHED, watchers).await?;
+        let watcher_set = Watchers::start_all(&server.access, WATCHED_LIST, watchers).await?;
         // The initial event for the existing Pod.
-        audience.has_heard(1).await?;
-        tokio::time::sleep(AFTERMATH).await;
-        let (begun, before) = (Moment::now(&own)?, processor::used(&server.pids())?);
+        watcher_set.wait_for_events(1).await?;
+        tokio::time::sleep(COOLDOWN).await;
+        let (started, before) = (Moment::now(&own)?, processor::used(&server.pids())?);
         let mut took = Vec::with_capacity(EVENTS);
         for event in 1..=EVENTS {
-            let begun = Instant::now();
-            let change = client.ask(Method::PATCH, WATCHED, loads::change(event));
-            tokio::try_join!(change, audience.has_heard(event + 1))?;
-            took.push(begun.elapsed().as_secs_f64() * 1e3);
-            tokio::time::sleep(AFTERMATH).await;
+            let started = Instant::now();
+            let change = client.send(Method::PATCH, WATCHED, loads::change(event));
+            tokio::try_join!(change, watcher_set.wait_for_events(event + 1))?;
+            took.push(started.elapsed().as_secs_f64() * 1e3);
+            tokio::time::sleep(COOLDOWN).await;
         }
         let used = processor::used(&server.pids())? - before;
-        self.machine.note(&begun, &own)?;
-        let what = format!("event to {watchers} watchers");
-        self.table.note(&format!("{what}, ms until the last has it"), side, median(&took));
-        self.table.note(&format!("{what}, processor ms"), side, used * 1e3 / EVENTS as f64);
+        self.machine.record(&started, &own)?;
+        let label = format!("event to {watchers} watchers");
+        self.table.record(&format!("{label}, ms until the last has it"), side, median(&took));
+        self.table.record(&format!("{label}, processor ms"), side, used * 1e3 / EVENTS as f64);
         let held = Memory::of(server.api.pid())?.resident;
-        self.table.note(&format!("memory of the API server with {watchers} watchers, MiB"), side, held);
-        drop(audience);
+        self.table.record(&format!("memory of the API server with {watchers} watchers, MiB"), side, held);
+        drop(watcher_set);
         // Closing this many connections must not count for the next turn.
-        tokio::time::sleep(AFTERMATH).await;
+        tokio::time::sleep(COOLDOWN).await;
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Contest {
     fn memory(&mut self, when: &str, held: impl Fn(i32) -> anyhow::Result<f64>) -> anyhow::Result<()> {
         for (number, side) in self.sides.iter().enumerate() {
             let held = held(side.server.api.pid())?;
-            self.table.note(&format!("memory of the API server {when}, MiB"), number, held);
+            self.table.record(&format!("memory of the API server {when}, MiB"), number, held);
         }
         Ok(())
     }

@@ -22,12 +22,12 @@ use trireme_testkit::{poll, ports};
 use super::client::{Access, Client};
 
 /// The timeout of one readiness check.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How much of the log is reported if a server does not become ready.
-const LAST_WORDS: usize = 2000;
+const LOG_TAIL_BYTES: usize = 2000;
 
 /// The binaries to start.
-pub(super) struct Programs {
+pub(super) struct Binaries {
     pub(super) store: PathBuf,
     /// The store's health endpoint.
     pub(super) store_health: &'static str,
@@ -44,7 +44,7 @@ pub(super) struct Server {
     /// The time from starting the API server, on a running and empty store, until it reports ready.
     pub(super) readied: Duration,
     /// Dropped last.
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 /// A process; killed when dropped.
@@ -56,24 +56,24 @@ pub(super) struct Process {
 // === impl Server ===
 
 impl Server {
-    pub(super) async fn start(programs: &Programs, pki: &Pki) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
+    pub(super) async fn start(binaries: &Binaries, pki: &Pki) -> anyhow::Result<Self> {
+        let dir = tempfile::tempdir()?;
         let store_port = ports::reserve()?;
         let health = ports::reserve()?;
-        let flags = store_flags(pki, &folder.path().join("data"), store_port, health)?;
-        let store = Process::start(&programs.store, &flags, folder.path().join("store.log"))?;
-        let serves = || async { serves(health, programs.store_health).await.ok() };
-        store.found("the store serves", serves).await?;
+        let flags = store_flags(pki, &dir.path().join("data"), store_port, health)?;
+        let store = Process::start(&binaries.store, &flags, dir.path().join("store.log"))?;
+        let serves = || async { serves(health, binaries.store_health).await.ok() };
+        store.wait_until("the store serves", serves).await?;
 
         let port = ports::reserve()?;
         let access = Access::new(pki, port)?;
         let mut flags = api_flags(pki, store_port, port)?;
-        flags.extend(programs.own.iter().map(|flag| (*flag).to_owned()));
-        let begun = Instant::now();
-        let api = Process::start(&programs.api, &flags, folder.path().join("api.log"))?;
-        api.found("the API server is ready", || async { is_ready(&access).await.ok() }).await?;
-        let readied = begun.elapsed();
-        Ok(Self { access, api, store, readied, _folder: folder })
+        flags.extend(binaries.own.iter().map(|flag| (*flag).to_owned()));
+        let started = Instant::now();
+        let api = Process::start(&binaries.api, &flags, dir.path().join("api.log"))?;
+        api.wait_until("the API server is ready", || async { is_ready(&access).await.ok() }).await?;
+        let readied = started.elapsed();
+        Ok(Self { access, api, store, readied, _dir: dir })
     }
 
     pub(super) async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
@@ -86,28 +86,28 @@ impl Server {
 }
 
 async fn is_ready(access: &Access) -> anyhow::Result<()> {
-    let look = async { access.connect().await?.ask(Method::GET, "/readyz", Bytes::new()).await };
-    tokio::time::timeout(LOOK, look).await?
+    let check = async { access.connect().await?.send(Method::GET, "/readyz", Bytes::new()).await };
+    tokio::time::timeout(CHECK_TIMEOUT, check).await?
 }
 
 /// Checks a plain HTTP health endpoint.
-async fn serves(port: u16, page: &str) -> anyhow::Result<()> {
-    let look = async {
+async fn serves(port: u16, path: &str) -> anyhow::Result<()> {
+    let check = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-        let request = format!("GET {page} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        answer.starts_with("HTTP/1.1 200 ").then_some(()).context("it does not serve")
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        response.starts_with("HTTP/1.1 200 ").then_some(()).context("it does not serve")
     };
-    tokio::time::timeout(LOOK, look).await?
+    tokio::time::timeout(CHECK_TIMEOUT, check).await?
 }
 
 fn store_flags(pki: &Pki, data: &Path, clients: u16, health: u16) -> anyhow::Result<Vec<String>> {
     let Pair { cert, key } = pki.issue(&Identity::store_member("store", &[]))?;
     let (cert, key) = (cert.display(), key.display());
-    let authority = pki.authority_file(AuthorityName::Store);
-    let authority = authority.display();
+    let ca = pki.authority_file(AuthorityName::Store);
+    let ca = ca.display();
     let (clients, peers) = (url(clients), url(ports::reserve()?));
     Ok(vec![
         "--name=store".to_owned(),
@@ -119,11 +119,11 @@ fn store_flags(pki: &Pki, data: &Path, clients: u16, health: u16) -> anyhow::Res
         format!("--initial-cluster=store={peers}"),
         format!("--cert-file={cert}"),
         format!("--key-file={key}"),
-        format!("--trusted-ca-file={authority}"),
+        format!("--trusted-ca-file={ca}"),
         "--client-cert-auth=true".to_owned(),
         format!("--peer-cert-file={cert}"),
         format!("--peer-key-file={key}"),
-        format!("--peer-trusted-ca-file={authority}"),
+        format!("--peer-trusted-ca-file={ca}"),
         format!("--listen-metrics-urls=http://127.0.0.1:{health}"),
     ])
 }
@@ -171,14 +171,14 @@ impl Process {
         i32::try_from(self.child.id()).unwrap_or(i32::MAX)
     }
 
-    /// Polls until `look` succeeds. The error includes the end of the log.
-    async fn found<F>(&self, what: &str, look: impl FnMut() -> F) -> anyhow::Result<()>
+    /// Polls until `check` succeeds. The error includes the end of the log.
+    async fn wait_until<F>(&self, what: &str, check: impl FnMut() -> F) -> anyhow::Result<()>
     where
         F: Future<Output = Option<()>>,
     {
-        poll::found(what, poll::TIMEOUT, look).await.with_context(|| {
+        poll::found(what, poll::TIMEOUT, check).await.with_context(|| {
             let log = fs::read(&self.log).unwrap_or_default();
-            String::from_utf8_lossy(&log[log.len().saturating_sub(LAST_WORDS)..]).into_owned()
+            String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned()
         })
     }
 }

@@ -7,48 +7,55 @@ pub(super) struct Table(Vec<Row>);
 struct Row {
     name: String,
     /// The values of Trireme and of Kubernetes, one per turn.
-    figures: [Vec<f64>; 2],
+    results: [Vec<f64>; 2],
 }
 
 impl Table {
     /// Records the result of one turn. `side` is 0 for Trireme and 1 for Kubernetes.
-    pub(super) fn note(&mut self, name: &str, side: usize, figure: f64) {
+    pub(super) fn record(&mut self, name: &str, side: usize, result: f64) {
         let at = self.0.iter().position(|row| row.name == name).unwrap_or_else(|| {
-            self.0.push(Row { name: name.to_owned(), figures: Default::default() });
+            self.0.push(Row { name: name.to_owned(), results: Default::default() });
             self.0.len() - 1
         });
-        self.0[at].figures[side].push(figure);
+        self.0[at].results[side].push(result);
     }
 }
 
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(f, "| | Trireme | Kubernetes | ratio | of all turns |\n|---|---|---|---|---|")?;
-        for Row { name, figures: [ours, theirs] } in &self.0 {
-            let mut ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
+        for Row { name, results: [trireme_side, upstream_side] } in &self.0 {
+            let mut ratios: Vec<f64> = trireme_side
+                .iter()
+                .zip(upstream_side)
+                .map(|(trireme_side, upstream_side)| trireme_side / upstream_side)
+                .collect();
             ratios.sort_by(f64::total_cmp);
             let [Some(lowest), Some(highest)] = [ratios.first(), ratios.last()] else { continue };
-            let (ours, theirs) = (shown(median(ours)), shown(median(theirs)));
+            let (trireme_side, upstream_side) = (shown(median(trireme_side)), shown(median(upstream_side)));
             let ratio = median(&ratios);
-            writeln!(f, "| {name} | {ours} | {theirs} | **{ratio:.2}** | {lowest:.2} to {highest:.2} |")?;
+            writeln!(
+                f,
+                "| {name} | {trireme_side} | {upstream_side} | **{ratio:.2}** | {lowest:.2} to {highest:.2} |"
+            )?;
         }
         Ok(())
     }
 }
 
 /// The median: the higher middle value for an even count, and 0 for no values.
-pub(super) fn median(figures: &[f64]) -> f64 {
-    let mut sorted = figures.to_vec();
+pub(super) fn median(results: &[f64]) -> f64 {
+    let mut sorted = results.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted.get(sorted.len() / 2).copied().unwrap_or_default()
 }
 
 /// Formats a value with only its meaningful digits.
-fn shown(figure: f64) -> String {
-    match figure {
-        100.0.. => format!("{figure:.0}"),
-        10.0.. => format!("{figure:.1}"),
-        _ => format!("{figure:.2}"),
+fn shown(result: f64) -> String {
+    match result {
+        100.0.. => format!("{result:.0}"),
+        10.0.. => format!("{result:.1}"),
+        _ => format!("{result:.2}"),
     }
 }
 
@@ -59,12 +66,12 @@ mod tests {
     #[test]
     fn turns_are_compared_pair_by_pair() {
         let mut table = Table::default();
-        for (ours, theirs) in [(300.0, 100.0), (50.0, 50.0), (80.0, 40.0)] {
-            table.note("gets", 0, ours);
-            table.note("gets", 1, theirs);
+        for (trireme_side, upstream_side) in [(300.0, 100.0), (50.0, 50.0), (80.0, 40.0)] {
+            table.record("gets", 0, trireme_side);
+            table.record("gets", 1, upstream_side);
         }
-        table.note("seconds", 0, 0.25);
-        table.note("seconds", 1, 4.0);
+        table.record("seconds", 0, 0.25);
+        table.record("seconds", 1, 4.0);
         let text = table.to_string();
         let rows: Vec<&str> = text.lines().skip(2).collect();
         let expected =

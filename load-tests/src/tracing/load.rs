@@ -28,7 +28,7 @@ impl Load {
         let clients = (0..CLIENTS).map(|client| async move {
             let mut requests = 0;
             for _ in 0..OBJECTS {
-                requests += self.life(client, sampled).await?;
+                requests += self.lifecycle(client, sampled).await?;
             }
             anyhow::Ok(requests)
         });
@@ -36,7 +36,7 @@ impl Load {
     }
 
     /// Takes one object from creation to deletion, in one trace.
-    async fn life(&self, client: usize, sampled: usize) -> anyhow::Result<usize> {
+    async fn lifecycle(&self, client: usize, sampled: usize) -> anyhow::Result<usize> {
         let trace = self.traces.fetch_add(1, Ordering::Relaxed) + 1;
         // Spread evenly: 10 in a thousand means every hundredth.
         let recorded = trace * sampled / 1000 != (trace - 1) * sampled / 1000;

@@ -20,7 +20,7 @@ const SAMPLED: [usize; 3] = [0, 10, 1000];
 const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [2, 1, 0], [1, 2, 0], [0, 2, 1], [2, 0, 1], [1, 0, 2]];
 /// Lets a turn's background work finish: exporting span batches, writing files and releasing memory. That CPU time
 /// counts for this turn, not the next.
-const AFTERMATH: Duration = Duration::from_millis(1500);
+const COOLDOWN: Duration = Duration::from_millis(1500);
 
 /// One turn.
 struct Turn {
@@ -48,10 +48,10 @@ pub(crate) async fn measure(rounds: usize) -> anyhow::Result<()> {
 }
 
 async fn turn(cluster: &Cluster, load: &Load, sampled: usize) -> anyhow::Result<Turn> {
-    let (begun, before) = (Instant::now(), processor(cluster)?);
+    let (started, before) = (Instant::now(), processor(cluster)?);
     let requests = load.run(sampled).await?;
-    let seconds = begun.elapsed().as_secs_f64();
-    tokio::time::sleep(AFTERMATH).await;
+    let seconds = started.elapsed().as_secs_f64();
+    tokio::time::sleep(COOLDOWN).await;
     Ok(Turn { requests: requests as f64, seconds, processor: processor(cluster)? - before })
 }
 

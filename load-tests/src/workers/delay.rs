@@ -15,7 +15,7 @@ use tokio::{
 };
 
 /// The maximum number of chunks in flight per direction.
-const UNDER_WAY: usize = 4096;
+const MAX_IN_FLIGHT: usize = 4096;
 
 /// A relay that stops when dropped.
 pub(super) struct Delay {
@@ -32,17 +32,17 @@ impl Delay {
         listener.set_nonblocking(true)?;
         let own = listener.local_addr()?.port();
         let (open, opened) = watch::channel(true);
-        let (running, ended) = oneshot::channel();
+        let (running, stopped) = oneshot::channel();
         let to = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("delay".to_owned()).spawn(move || {
-            hasten();
+            raise_priority();
             runtime.block_on(async {
                 tokio::select! {
                     served = serve(listener, to, round_trip / 2, opened) => {
                         served.unwrap_or_else(|error| eprintln!("the relay ended: {error}"));
                     }
-                    _ = ended => {}
+                    _ = stopped => {}
                 }
             });
         })?;
@@ -61,11 +61,11 @@ impl Delay {
 }
 
 /// Raises this thread's priority if permitted, since network latency does not grow with CPU load.
-fn hasten() {
+fn raise_priority() {
     let thread = nix::unistd::gettid().to_string();
     let changed = Command::new("renice").args(["-n", "-20", "-p", &thread]).stdout(Stdio::null()).status();
     if !changed.is_ok_and(|status| status.success()) {
-        eprintln!("the relay could not be given priority: where cores are busy it delays longer than it says");
+        eprintln!("failed to raise the relay's priority: under CPU load the delay will exceed --delay");
     }
 }
 
@@ -87,8 +87,8 @@ async fn relay(client: TcpStream, to: SocketAddr, delay: Duration, open: watch::
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
-    let asked = hold_back(from_client, to_server, delay, open.clone());
-    tokio::join!(asked, hold_back(from_server, to_client, delay, open));
+    let sent = hold_back(from_client, to_server, delay, open.clone());
+    tokio::join!(sent, hold_back(from_server, to_client, delay, open));
 }
 
 /// Forwards each chunk `delay` after it arrived, until the sender closes.
@@ -98,7 +98,7 @@ async fn hold_back(
     delay: Duration,
     mut open: watch::Receiver<bool>,
 ) {
-    let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY);
+    let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_IN_FLIGHT);
     let reader = tokio::spawn(async move {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer).await {
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_call_takes_the_round_trip_longer_and_nothing_is_lost() -> anyhow::Result<()> {
+    async fn the_delay_adds_a_round_trip_and_loses_nothing() -> anyhow::Result<()> {
         let echo = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let delay = Delay::start(echo.local_addr()?.port(), Duration::from_millis(20))?;
         tokio::spawn(async move {
@@ -135,20 +135,20 @@ mod tests {
             }
         });
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, delay.port)).await?;
-        let question: Vec<u8> = (0..200_000_u32).map(|n| n.to_le_bytes()[0]).collect();
-        let asked = Instant::now();
+        let request: Vec<u8> = (0..200_000_u32).map(|n| n.to_le_bytes()[0]).collect();
+        let sent = Instant::now();
         let (mut read, mut write) = stream.split();
-        let mut answer = vec![0; question.len()];
-        tokio::try_join!(write.write_all(&question), async { read.read_exact(&mut answer).await.map(|_| ()) })?;
-        assert!(asked.elapsed() >= Duration::from_millis(20));
-        assert!(answer == question);
+        let mut response = vec![0; request.len()];
+        tokio::try_join!(write.write_all(&request), async { read.read_exact(&mut response).await.map(|_| ()) })?;
+        assert!(sent.elapsed() >= Duration::from_millis(20));
+        assert!(response == request);
         delay.hold();
         write.write_all(b"x").await?;
-        let held = tokio::time::timeout(Duration::from_millis(100), read.read_exact(&mut answer[..1])).await;
+        let held = tokio::time::timeout(Duration::from_millis(100), read.read_exact(&mut response[..1])).await;
         assert!(held.is_err());
         delay.release();
-        read.read_exact(&mut answer[..1]).await?;
-        assert_eq!(answer[0], b'x');
+        read.read_exact(&mut response[..1]).await?;
+        assert_eq!(response[0], b'x');
         Ok(())
     }
 }

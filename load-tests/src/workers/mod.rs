@@ -4,8 +4,8 @@
 //! each controller of a worker syncs one key at a time. The measured time runs from when the workers receive the
 //! Deployments until the last of their Pods exists.
 
-mod crew;
 mod delay;
+mod pool;
 
 use std::{
     fmt::Debug,
@@ -27,8 +27,8 @@ use serde_json::{Value, json};
 use trireme_testkit::{Cluster, poll};
 
 use crate::memory::Memory;
-use crew::{Crew, Pattern};
 use delay::Delay;
+use pool::{Pattern, WorkerPool};
 
 /// Few traces are sampled, as in a busy cluster. `figures tracing` measures the overhead of tracing.
 const SAMPLING: &str = "--set apiserver.trace-sampling=0.01 --set controllers.trace-sampling=0.01";
@@ -37,25 +37,25 @@ const WRITERS: usize = 32;
 /// The timeout of one step.
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// A worker closes a connection that is silent for longer than this.
-const LONGEST_HOLD: Duration = Duration::from_secs(5);
+const MAX_HOLD: Duration = Duration::from_secs(5);
 /// The interval at which progress is polled.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The idle time before memory is measured.
 const IDLE: Duration = Duration::from_secs(15);
 
-/// What is measured.
+/// Options of the worker benchmark.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Numbers of workers.
+    /// Worker counts to measure.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4, 8])]
     workers: Vec<usize>,
-    /// Deployments of one replica, one in each of as many namespaces.
+    /// Number of single-replica Deployments, each in its own namespace.
     #[arg(long, default_value_t = 2000)]
     deployments: usize,
-    /// Milliseconds that each call to the API server takes longer.
+    /// Latency in milliseconds added to each API server request.
     #[arg(long, default_value_t = 25)]
     delay: u64,
-    /// Pods that fill the workers' memory, spread over the namespaces; 0 leaves that out.
+    /// Number of Pods for the memory measurement, spread over the namespaces; 0 skips it.
     #[arg(long, default_value_t = 50_000)]
     pods: usize,
 }
@@ -92,10 +92,11 @@ async fn stage(namespaces: usize) -> anyhow::Result<(Cluster, Client, Pattern)> 
     create(&client, &kind, (0..namespaces).map(|n| DynamicObject::new(&namespace(n), &kind))).await?;
     // Pods are rejected until their namespace has its default ServiceAccount.
     poll::found("an account in every namespace", TIMEOUT, || async {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let accounts = Api::<ServiceAccount>::all(client.clone()).list_metadata(&ListParams::default()).await.ok()?;
-        let made = accounts.items.iter().filter(|account| account.metadata.name.as_deref() == Some("default")).count();
-        (made >= count::<Namespace>(&client).await.ok()?).then_some(())
+        let created =
+            accounts.items.iter().filter(|account| account.metadata.name.as_deref() == Some("default")).count();
+        (created >= count::<Namespace>(&client).await.ok()?).then_some(())
     })
     .await?;
     let pattern = Pattern::take_over(&cluster)?;
@@ -106,48 +107,44 @@ async fn stage(namespaces: usize) -> anyhow::Result<(Cluster, Client, Pattern)> 
 async fn throughput(options: &Options, workers: usize, namespaces: usize) -> anyhow::Result<f64> {
     let (cluster, client, pattern) = stage(namespaces).await?;
     let delay = Delay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
-    let crew = Crew::start(&pattern, &client, delay.port, workers).await?;
+    let pool = WorkerPool::start(&pattern, &client, delay.port, workers).await?;
     let kind = ApiResource::erase::<Deployment>(&());
     // The workers receive all Deployments at once, so that creating them is not measured.
     delay.hold();
     let held = Instant::now();
     let deployments = (0..options.deployments).map(|n| deployment(n, &namespace(n % namespaces), &kind));
     create(&client, &kind, deployments).await?;
-    ensure!(
-        held.elapsed() < LONGEST_HOLD,
-        "the load took {:?}: the workers have lost their connections",
-        held.elapsed()
-    );
-    let before = crew::holders(&client).await?;
-    let begun = Instant::now();
+    ensure!(held.elapsed() < MAX_HOLD, "the load took {:?}: the workers have lost their connections", held.elapsed());
+    let before = pool::holders(&client).await?;
+    let started = Instant::now();
     delay.release();
     exist::<Pod>(&client, options.deployments).await?;
-    let rate = options.deployments as f64 / begun.elapsed().as_secs_f64();
-    let moved = before.iter().zip(crew::holders(&client).await?).filter(|(before, after)| *before != after).count();
+    let rate = options.deployments as f64 / started.elapsed().as_secs_f64();
+    let moved = before.iter().zip(pool::holders(&client).await?).filter(|(before, after)| *before != after).count();
     if moved > 0 {
         eprintln!("{workers} workers: {moved} of {} shards moved in between", before.len());
     }
-    drop(crew);
+    drop(pool);
     Ok(rate)
 }
 
 /// The MiB that each worker uses beyond its usage without Pods, largest first.
 async fn memory(options: &Options, workers: usize) -> anyhow::Result<Vec<f64>> {
     let (cluster, client, pattern) = stage(options.deployments).await?;
-    let crew = Crew::start(&pattern, &client, cluster.port("resources")?, workers).await?;
-    let before = settled(&crew).await?;
+    let pool = WorkerPool::start(&pattern, &client, cluster.port("resources")?, workers).await?;
+    let before = settled(&pool).await?;
     let kind = ApiResource::erase::<Pod>(&());
     let pods = (0..options.pods).map(|n| pod(n, &namespace(n % options.deployments), &kind));
     create(&client, &kind, pods).await?;
-    let after = settled(&crew).await?;
+    let after = settled(&pool).await?;
     let mut held: Vec<f64> = before.iter().zip(&after).map(|(before, after)| after - before).collect();
     held.sort_by(|a, b| b.total_cmp(a));
     Ok(held)
 }
 
-async fn settled(crew: &Crew) -> anyhow::Result<Vec<f64>> {
+async fn settled(pool: &WorkerPool) -> anyhow::Result<Vec<f64>> {
     tokio::time::sleep(IDLE).await;
-    crew.pids()?.into_iter().map(|pid| Ok(Memory::of(pid)?.resident)).collect()
+    pool.pids()?.into_iter().map(|pid| Ok(Memory::of(pid)?.resident)).collect()
 }
 
 fn namespace(n: usize) -> String {
@@ -198,12 +195,12 @@ async fn exist<K>(client: &Client, wanted: usize) -> anyhow::Result<()>
 where
     K: Resource<DynamicType = ()> + DeserializeOwned + Clone + Debug,
 {
-    let looked = || async {
+    let check = || async {
         // Polling must not dominate the CPU usage.
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         (count::<K>(client).await.ok()? >= wanted).then_some(())
     };
-    poll::found(&format!("{wanted} {}", K::plural(&())), TIMEOUT, looked).await
+    poll::found(&format!("{wanted} {}", K::plural(&())), TIMEOUT, check).await
 }
 
 /// How many objects of a kind there are in all namespaces.

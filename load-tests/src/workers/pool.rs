@@ -19,7 +19,7 @@ const CLAIMS: &str = "trireme.dev/claims=trireme-controllers,trireme.dev/lease=c
 /// The timeout for the workers to balance the shards.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The shard lease duration. It exceeds the time for which [`super::delay::Delay::hold`] blocks the workers' traffic,
-/// so that they do not doubt their leases.
+/// so that they do not consider their leases lost.
 const CLAIM: Duration = Duration::from_secs(24);
 /// How long no shard may have moved. A slight imbalance is tolerated for two lease durations, and then a shard still
 /// moves.
@@ -48,9 +48,9 @@ impl Pattern {
     fn start(&self, port: u16) -> anyhow::Result<Child> {
         let (program, arguments) = self.0.split_first().context("no command line")?;
         let replaced = ["--resources-endpoint", "--health-bind-address", "--otlp-endpoint"];
-        let kept = arguments.iter().filter(|a| !replaced.iter().any(|r| a.starts_with(r)));
+        let retained = arguments.iter().filter(|a| !replaced.iter().any(|r| a.starts_with(r)));
         Command::new(program)
-            .args(kept)
+            .args(retained)
             .arg(format!("--resources-endpoint=https://127.0.0.1:{port}"))
             .arg(format!("--health-bind-address=127.0.0.1:{}", trireme_testkit::ports::reserve()?))
             .arg(format!("--claim-duration={}s", CLAIM.as_secs()))
@@ -64,15 +64,15 @@ impl Pattern {
 }
 
 /// Running workers; killed when dropped.
-pub(super) struct Crew(Vec<Child>);
+pub(super) struct WorkerPool(Vec<Child>);
 
-impl Crew {
+impl WorkerPool {
     /// Starts `count` workers and waits until they share the shards.
     pub(super) async fn start(pattern: &Pattern, client: &Client, port: u16, count: usize) -> anyhow::Result<Self> {
-        let crew = Self((0..count).map(|_| pattern.start(port)).collect::<anyhow::Result<_>>()?);
+        let pool = Self((0..count).map(|_| pattern.start(port)).collect::<anyhow::Result<_>>()?);
         let last = std::cell::RefCell::new((Instant::now(), Vec::new()));
         let shared = || async {
-            tokio::time::sleep(super::LOOK).await;
+            tokio::time::sleep(super::POLL_INTERVAL).await;
             let holders = holders(client).await.ok()?;
             let mut last = last.borrow_mut();
             if last.1 != holders {
@@ -82,7 +82,7 @@ impl Crew {
             (is_shared(holders.iter().map(String::as_str), count) && since.elapsed() > STEADY).then_some(())
         };
         poll::found("the workers share the shards", TIMEOUT, shared).await?;
-        Ok(crew)
+        Ok(pool)
     }
 
     pub(super) fn pids(&self) -> anyhow::Result<Vec<i32>> {
@@ -90,7 +90,7 @@ impl Crew {
     }
 }
 
-impl Drop for Crew {
+impl Drop for WorkerPool {
     fn drop(&mut self) {
         for child in &mut self.0 {
             if let Ok(pid) = i32::try_from(child.id()) {
@@ -122,7 +122,7 @@ mod tests {
     use super::is_shared;
 
     #[test]
-    fn shards_are_shared_when_everybody_has_a_part() {
+    fn shards_are_shared_when_every_worker_holds_some() {
         let holders = |a: usize, b: usize| std::iter::repeat_n("a", a).chain(std::iter::repeat_n("b", b));
         assert!(is_shared(holders(32, 32), 2) && is_shared(holders(40, 25), 2));
         assert!(!is_shared(holders(64, 1), 2) && !is_shared(holders(64, 0), 2) && !is_shared(holders(32, 32), 3));

@@ -19,19 +19,19 @@ use tokio::{sync::Notify, task::JoinSet, time::timeout};
 use super::client::{Access, Client};
 
 /// The number of connections that are opened concurrently.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// The timeout for an event to reach the last watcher.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A set of watchers, closed on drop.
-pub(super) struct Audience {
+pub(super) struct Watchers {
     size: usize,
-    heard: Arc<Heard>,
+    received: Arc<Received>,
     _listening: JoinSet<()>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct Received {
     /// The total over all watchers. Each event is one line.
     events: AtomicUsize,
     /// Notified when all watchers may have received the same number of events.
@@ -40,44 +40,44 @@ struct Heard {
 
 // === impl Audience ===
 
-impl Audience {
+impl Watchers {
     /// Opens `size` watches of `path`. Each starts with an event for every existing object.
-    pub(super) async fn gather(access: &Access, path: &str, size: usize) -> anyhow::Result<Self> {
+    pub(super) async fn start_all(access: &Access, path: &str, size: usize) -> anyhow::Result<Self> {
         let watch = format!("{path}?watch=1&resourceVersion=0");
         let watching = stream::iter(0..size).map(|_| async {
             let client = access.connect().await?;
             let events = client.open(Method::GET, &watch, Bytes::new()).await?;
             anyhow::Ok((client, events))
         });
-        let watching: Vec<_> = watching.buffer_unordered(AT_ONCE).try_collect().await?;
-        let heard = Arc::<Heard>::default();
+        let watching: Vec<_> = watching.buffer_unordered(CONCURRENCY).try_collect().await?;
+        let received = Arc::<Received>::default();
         let mut listening = JoinSet::new();
         for (client, events) in watching {
-            listening.spawn(listen(client, events, heard.clone(), size));
+            listening.spawn(listen(client, events, received.clone(), size));
         }
-        Ok(Self { size, heard, _listening: listening })
+        Ok(Self { size, received, _listening: listening })
     }
 
     /// Waits until each watcher has received this many events in total.
-    pub(super) async fn has_heard(&self, events: usize) -> anyhow::Result<()> {
+    pub(super) async fn wait_for_events(&self, events: usize) -> anyhow::Result<()> {
         let wanted = events * self.size;
         let all = async {
-            while self.heard.events.load(Ordering::Relaxed) < wanted {
-                self.heard.evenly.notified().await;
+            while self.received.events.load(Ordering::Relaxed) < wanted {
+                self.received.evenly.notified().await;
             }
         };
-        let heard = timeout(TIMEOUT, all).await;
-        heard.with_context(|| format!("of {wanted} events {} came", self.heard.events.load(Ordering::Relaxed)))
+        let received = timeout(TIMEOUT, all).await;
+        received.with_context(|| format!("of {wanted} events {} came", self.received.events.load(Ordering::Relaxed)))
     }
 }
 
 /// Counts events until the watch ends.
-async fn listen(_client: Client, mut events: Incoming, heard: Arc<Heard>, size: usize) {
+async fn listen(_client: Client, mut events: Incoming, received: Arc<Received>, size: usize) {
     while let Some(Ok(frame)) = events.frame().await {
         // An event is triggered only after all watchers have the previous one, so its line ends at a frame boundary.
         let is_whole = frame.data_ref().is_some_and(|data| data.ends_with(b"\n"));
-        if is_whole && (heard.events.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(size) {
-            heard.evenly.notify_one();
+        if is_whole && (received.events.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(size) {
+            received.evenly.notify_one();
         }
     }
 }
