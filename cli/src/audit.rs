@@ -89,7 +89,7 @@ async fn read(options: &Options) -> anyhow::Result<AuditLog> {
         ensure!(since <= until, "--since is later than --until");
     }
     let namespace = options.access.namespace.as_deref().unwrap_or_default();
-    why::fit("namespace", namespace)?;
+    why::check_path_segment("namespace", namespace)?;
     let (api, resources) = client::connect(&options.access).await?;
     let object = options.resource.as_deref().unwrap_or_default();
     let (kind, name) = object.split_once('/').unwrap_or((object, ""));

@@ -18,7 +18,7 @@ use crate::process::{self, POLL};
 /// Where cgroups are mounted.
 const MOUNT: &str = "/sys/fs/cgroup";
 /// How long processes may take to exit after SIGKILL; the kernel frees their memory first.
-const DYING: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The cgroups of an instance's nodes, in every hierarchy.
 fn roots(id: &str) -> Vec<PathBuf> {
@@ -28,32 +28,32 @@ fn roots(id: &str) -> Vec<PathBuf> {
     let prefixes = [format!("trireme-{id}-n"), format!("trireme_{id}_n")];
     std::iter::once(mount.to_owned())
         .chain(hierarchies)
-        .flat_map(|hierarchy| folders(&hierarchy))
-        .filter(|folder| {
-            let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        .flat_map(|hierarchy| directories(&hierarchy))
+        .filter(|directory| {
+            let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             prefixes.iter().any(|prefix| name.starts_with(prefix))
         })
         .collect()
 }
 
-fn folders(of: &Path) -> Vec<PathBuf> {
+fn directories(of: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(of).into_iter().flatten().flatten();
     entries.filter(|e| e.file_type().is_ok_and(|t| t.is_dir())).map(|e| e.path()).collect()
 }
 
 /// Every process in a cgroup and below it.
-fn processes(folder: &Path, found: &mut BTreeSet<i32>) {
-    let listed = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+fn processes(directory: &Path, found: &mut BTreeSet<i32>) {
+    let listed = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
     // A process in a PID namespace that is not visible from here is listed as 0.
     found.extend(listed.lines().filter_map(|pid| pid.parse::<i32>().ok()).filter(|pid| *pid > 0));
-    for below in folders(folder) {
+    for below in directories(directory) {
         processes(&below, found);
     }
 }
 
 /// A summary of the stopped processes.
 #[derive(Debug, Default)]
-pub(crate) struct Ended {
+pub(crate) struct Killed {
     /// The number of processes.
     pub(crate) processes: usize,
     /// The network namespaces they were in, by inode.
@@ -64,12 +64,12 @@ pub(crate) struct Ended {
 ///
 /// # Errors
 /// Some processes could not be stopped.
-pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Ended> {
+pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Killed> {
     kill_below(&roots(id), grace)
 }
 
 /// Like [`kill`], for one node.
-pub(crate) fn kill_node(id: &str, n: u8, grace: Duration) -> anyhow::Result<Ended> {
+pub(crate) fn kill_node(id: &str, n: u8, grace: Duration) -> anyhow::Result<Killed> {
     let mut roots = roots(id);
     roots.retain(|root| {
         root.ends_with(format!("trireme-{id}-n{n}")) || root.ends_with(format!("trireme_{id}_n{n}.slice"))
@@ -77,25 +77,25 @@ pub(crate) fn kill_node(id: &str, n: u8, grace: Duration) -> anyhow::Result<Ende
     kill_below(&roots, grace)
 }
 
-fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Ended> {
-    let mut ended = Ended::default();
+fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Killed> {
+    let mut killed = Killed::default();
     let mut known = BTreeSet::new();
     let force = Instant::now() + grace;
-    let deadline = force + DYING;
+    let deadline = force + KILL_TIMEOUT;
     loop {
         let mut running = BTreeSet::new();
         roots.iter().for_each(|root| processes(root, &mut running));
         running.retain(|pid| process::runs(*pid));
         if running.is_empty() {
-            ended.processes = known.len();
-            return Ok(ended);
+            killed.processes = known.len();
+            return Ok(killed);
         }
         if Instant::now() >= deadline {
             bail!("container processes did not exit: {running:?}");
         }
         for pid in &running {
             if let Ok(namespace) = fs::metadata(format!("/proc/{pid}/ns/net")) {
-                ended.namespaces.insert(namespace.ino());
+                killed.namespaces.insert(namespace.ino());
             }
         }
         if Instant::now() < force {
@@ -119,16 +119,16 @@ fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Ended> {
 fn set(roots: &[PathBuf], file: &str, value: &str) {
     for file in roots.iter().map(|root| root.join(file)).filter(|file| file.exists()) {
         // If the write fails, the calling loop continues without it.
-        let _refused = fs::write(file, value);
+        let _rejected = fs::write(file, value);
     }
 }
 
 /// Removes the cgroups, the deepest first.
 pub(crate) fn remove(id: &str) {
-    fn remove(folder: &Path) {
-        folders(folder).iter().for_each(|below| remove(below));
+    fn remove(directory: &Path) {
+        directories(directory).iter().for_each(|below| remove(below));
         // It is busy or already gone. An empty cgroup disappears at the next boot at the latest.
-        let _busy = fs::remove_dir(folder);
+        let _busy = fs::remove_dir(directory);
     }
     for root in roots(id) {
         if let Some(slice) = root.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".slice")) {
@@ -152,9 +152,9 @@ mod tests {
     }
 
     fn in_cgroup(name: &str) -> Child {
-        let folder = hierarchy().join(name);
-        fs::create_dir_all(&folder).unwrap();
-        let script = format!("echo $$ > {}/cgroup.procs; while :; do sleep 1000 & wait; done", folder.display());
+        let directory = hierarchy().join(name);
+        fs::create_dir_all(&directory).unwrap();
+        let script = format!("echo $$ > {}/cgroup.procs; while :; do sleep 1000 & wait; done", directory.display());
         Command::new("sh").args(["-c", &script]).spawn().unwrap()
     }
 
@@ -166,7 +166,7 @@ mod tests {
 
     /// Needs root, like everything that involves nodes.
     #[test]
-    fn what_runs_in_the_cgroups_of_an_instance_is_ended_and_nothing_else() {
+    fn only_processes_in_the_instances_cgroups_are_killed() {
         let id = format!("t{:x}", std::process::id());
         let (own, other) = (format!("trireme-{id}-n1/kubepods/pod1/c"), format!("trireme-x{id}-n1"));
         let (mut container, mut stranger) = (in_cgroup(&own), in_cgroup(&other));
@@ -176,9 +176,9 @@ mod tests {
             std::thread::sleep(POLL);
         }
         let reaped = std::thread::spawn(move || container.wait());
-        let ended = kill(&id, Duration::ZERO).unwrap();
-        assert!(ended.processes >= 2, "{ended:?}");
-        assert_eq!(ended.namespaces, [fs::metadata("/proc/self/ns/net").unwrap().ino()].into());
+        let killed = kill(&id, Duration::ZERO).unwrap();
+        assert!(killed.processes >= 2, "{killed:?}");
+        assert_eq!(killed.namespaces, [fs::metadata("/proc/self/ns/net").unwrap().ino()].into());
         assert!(inside(&own).iter().all(|pid| !process::runs(*pid)));
         assert_eq!(stranger.try_wait().unwrap(), None, "another instance's goes on");
         reaped.join().unwrap().unwrap();

@@ -55,12 +55,12 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
         for container in running {
             containers.entry(container.pod_sandbox_id.clone()).or_default().push(container);
         }
-        let ended = pods.into_iter().map(|pod| {
+        let stops = pods.into_iter().map(|pod| {
             let its = containers.remove(&pod.id).unwrap_or_default();
             remove(client.clone(), pod.id, its)
         });
         // A Pod that fails to stop does not block the others.
-        futures::future::join_all(ended).await.into_iter().collect()
+        futures::future::join_all(stops).await.into_iter().collect()
     })
 }
 
@@ -69,7 +69,7 @@ async fn remove(
     id: String,
     containers: Vec<Container>,
 ) -> anyhow::Result<()> {
-    let ended = async {
+    let stopping = async {
         let stopped = containers.into_iter().map(|container| {
             let (mut client, timeout) = (client.clone(), grace(&container.annotations));
             async move { client.stop_container(StopContainerRequest { container_id: container.id, timeout }).await }
@@ -88,7 +88,7 @@ async fn remove(
         }
     };
     let limit = GRACE + TIMEOUT;
-    tokio::time::timeout(limit, ended)
+    tokio::time::timeout(limit, stopping)
         .await
         .with_context(|| format!("sandbox {id} did not stop in {} s", limit.as_secs()))?
         .with_context(|| format!("sandbox {id}"))?;
@@ -97,8 +97,11 @@ async fn remove(
 
 /// A container's grace period in seconds.
 fn grace(annotations: &HashMap<String, String>) -> i64 {
-    let most = GRACE.as_secs().cast_signed();
-    annotations.get(OWN_GRACE).and_then(|own| own.parse().ok()).map_or(most, |own: i64| own.clamp(0, most))
+    let max_seconds = GRACE.as_secs().cast_signed();
+    annotations
+        .get(OWN_GRACE)
+        .and_then(|own| own.parse().ok())
+        .map_or(max_seconds, |own: i64| own.clamp(0, max_seconds))
 }
 
 async fn connect(socket: &Path) -> anyhow::Result<RuntimeServiceClient<Channel>> {
@@ -118,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_has_the_time_of_its_pod_up_to_ours() {
+    fn the_pods_grace_period_is_capped() {
         let given = |own: &str| grace(&HashMap::from([(OWN_GRACE.to_owned(), own.to_owned())]));
         assert_eq!(["0", "5", "30", "-1", "x"].map(given), [0, 5, 10, 0, 10]);
         assert_eq!(grace(&HashMap::new()), 10);

@@ -17,12 +17,12 @@ pub(crate) struct Lock {
 ///
 /// # Errors
 /// The directory or the lock file cannot be created.
-pub(crate) fn take(folder: &Path) -> anyhow::Result<Lock> {
+pub(crate) fn take(directory: &Path) -> anyhow::Result<Lock> {
     loop {
-        let (file, taken) = open(folder)?;
+        let (file, taken) = open(directory)?;
         if !taken {
-            eprintln!("waiting for another trireme command to release {}", folder.display());
-            file.lock().with_context(|| folder.display().to_string())?;
+            eprintln!("waiting for another trireme command to release {}", directory.display());
+            file.lock().with_context(|| directory.display().to_string())?;
         }
         if is_linked(&file) {
             return Ok(Lock { _file: file });
@@ -39,15 +39,15 @@ fn is_linked(file: &File) -> bool {
 ///
 /// # Errors
 /// As for [`take`].
-pub(crate) fn try_take(folder: &Path) -> anyhow::Result<Option<Lock>> {
-    let (file, taken) = open(folder)?;
+pub(crate) fn try_take(directory: &Path) -> anyhow::Result<Option<Lock>> {
+    let (file, taken) = open(directory)?;
     Ok((taken && is_linked(&file)).then_some(Lock { _file: file }))
 }
 
 /// Opens the lock file, and returns whether it was locked immediately.
-fn open(folder: &Path) -> anyhow::Result<(File, bool)> {
-    fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-    let path = folder.join("lock");
+fn open(directory: &Path) -> anyhow::Result<(File, bool)> {
+    fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+    let path = directory.join("lock");
     let file = File::create(&path).with_context(|| path.display().to_string())?;
     match file.try_lock() {
         Ok(()) => Ok((file, true)),
@@ -65,11 +65,11 @@ mod tests {
 
     #[test]
     fn the_second_waits_until_the_first_is_done() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = take(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let first = take(directory.path()).unwrap();
         let (sender, second) = mpsc::channel();
         std::thread::scope(|scope| {
-            scope.spawn(|| sender.send(take(folder.path()).map(drop)));
+            scope.spawn(|| sender.send(take(directory.path()).map(drop)));
             assert_eq!(second.recv_timeout(Duration::from_millis(50)).err(), Some(RecvTimeoutError::Timeout));
             drop(first);
             second.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();

@@ -1,26 +1,23 @@
-//! `trireme`: brings a cluster up on this machine, stops it, makes its keys and certificates; tells what holds an object up.
+//! The `trireme` command: starts and stops a local cluster, generates its PKI, and diagnoses objects.
 //!
 //! ```text
-//! trireme up       every service as its own process, a kubeconfig, the examples
-//! trireme status   the health of its processes and nodes
-//! trireme down     stops them; the next `up` finds everything as it was
+//! trireme up       starts each service as a process, writes a kubeconfig, applies the examples
+//! trireme status   shows the health of the processes and nodes
+//! trireme down     stops the cluster and preserves its data
 //! trireme token    prints the command with which another machine joins
 //! trireme join     makes this machine a node of a cluster
-//! trireme node     one node in the foreground, for a container of its own
-//! trireme pki      the keys and certificates alone
-//! trireme why      which component holds an object up, in any cluster
-//! trireme trace    the newest apply of an object: who did what, and how long it took
-//! trireme history  who changed an object, and how
-//! trireme audit    who made which request
-//! trireme plugins  makes kubectl plugins of the last four
+//! trireme node     runs one node in the foreground, in its own container
+//! trireme pki      generates only the keys and certificates
+//! trireme why      explains which component is blocking an object, in any cluster
+//! trireme trace    shows the trace of an object's latest change
+//! trireme history  lists an object's changes and their users
+//! trireme audit    lists API requests and their users
+//! trireme plugins  installs the last four as kubectl plugins
 //! ```
 //!
-//! Everything of one instance lies in its state directory (`state.rs`); names that the kernel keeps for all (bridges,
-//! network namespaces, tables, cgroups) carry the instance's id.
-#![allow(
-    clippy::print_stderr,
-    reason = "a command line tool speaks to its user; to standard output by `terminal::line`"
-)]
+//! All files of an instance are in its state directory (`state.rs`). The names of host-wide kernel objects (bridges,
+//! network namespaces, tables, cgroups) include the instance's id.
+#![allow(clippy::print_stderr, reason = "a command-line tool prints; standard output goes through `terminal::line`")]
 
 mod access;
 mod admin;
@@ -154,7 +151,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     #[test]
-    fn no_two_options_are_in_each_others_way() {
+    fn options_do_not_conflict() {
         super::Cli::command().debug_assert();
     }
 }

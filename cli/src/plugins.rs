@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kubectls_name_is_a_command() {
+    fn the_plugin_name_selects_the_command() {
         let line = |words: &[&str]| arguments(words.iter().map(OsString::from)).join(OsStr::new(" "));
         assert_eq!(line(&["/usr/local/bin/kubectl-why", "pod/a"]), "/usr/local/bin/kubectl-why why pod/a");
         assert_eq!(line(&["trireme", "why", "pod/a"]), "trireme why pod/a");
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_is_made_and_the_links_are_made_anew() {
+    fn the_directory_is_created_and_links_are_replaced() {
         let home = tempfile::tempdir().unwrap();
         let options = Options { dir: home.path().join(".local/bin") };
         for _ in 0..2 {

@@ -124,8 +124,8 @@ impl Process {
             return Ok(false);
         }
         let log = state.log(&self.name);
-        for folder in [log.parent(), Some(state.pids().as_path())].into_iter().flatten() {
-            fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+        for directory in [log.parent(), Some(state.pids().as_path())].into_iter().flatten() {
+            fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         }
         let out = fs::File::options()
             .create(true)
@@ -260,12 +260,12 @@ pub(crate) fn service(process: &str) -> &str {
 
 /// The names of every process that was started and not stopped.
 pub(crate) fn names(state: &State) -> anyhow::Result<Vec<String>> {
-    let folder = state.pids();
-    if !folder.exists() {
+    let directory = state.pids();
+    if !directory.exists() {
         return Ok(Vec::new());
     }
     let mut names = Vec::new();
-    for entry in fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
+    for entry in fs::read_dir(&directory).with_context(|| directory.display().to_string())? {
         let path = entry?.path();
         if path.extension().is_some_and(|e| e == "json")
             && let Some(stem) = path.file_stem()
@@ -399,8 +399,8 @@ mod tests {
 
     #[test]
     fn a_process_is_started_once_and_stopped() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = State::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(directory.path()).unwrap();
         let sleeper = sleeper("/bin/sleep", "600");
         assert!(sleeper.start(&state).unwrap());
         assert!(!sleeper.start(&state).unwrap());
@@ -411,18 +411,18 @@ mod tests {
     }
 
     #[test]
-    fn other_flags_and_another_build_are_seen() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = State::open(&folder.path().join("state")).unwrap();
-        let program = folder.path().join("program").display().to_string();
+    fn changed_flags_and_rebuilt_binaries_are_detected() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(&directory.path().join("state")).unwrap();
+        let program = directory.path().join("program").display().to_string();
         fs::copy("/bin/sleep", &program).unwrap();
         let started = sleeper(&program, "600");
         assert_eq!(started.changed(&state), None, "none runs");
         started.start(&state).unwrap();
         assert_eq!(started.changed(&state), None);
         assert_eq!(sleeper(&program, "601").changed(&state), Some("its flags changed"));
-        fs::copy("/bin/sleep", folder.path().join("new")).unwrap();
-        fs::rename(folder.path().join("new"), &program).unwrap();
+        fs::copy("/bin/sleep", directory.path().join("new")).unwrap();
+        fs::rename(directory.path().join("new"), &program).unwrap();
         assert_eq!(started.changed(&state), Some("its binary changed"));
         assert_eq!(sleeper(&program, "601").changed(&state), Some("its flags and its binary changed"));
         fs::remove_file(&program).unwrap();
@@ -432,8 +432,8 @@ mod tests {
 
     #[test]
     fn a_process_without_a_pid_file_is_found_and_stopped() {
-        let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (state, other) = (State::open(folder.path()).unwrap(), State::open(other.path()).unwrap());
+        let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (state, other) = (State::open(directory.path()).unwrap(), State::open(other.path()).unwrap());
         sleeper("/bin/sleep", "600").start(&state).unwrap();
         sleeper("/bin/sleep", "600").start(&other).unwrap();
         let lost = pid(&state, "sleeper").unwrap().unwrap();
@@ -463,9 +463,9 @@ mod tests {
     }
 
     #[test]
-    fn a_pid_that_is_another_process_now_is_not_ours() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = State::open(folder.path()).unwrap();
+    fn a_reused_pid_is_not_mistaken_for_the_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(directory.path()).unwrap();
         fs::create_dir_all(state.pids()).unwrap();
         let record = Record {
             pid: i32::try_from(std::process::id()).unwrap(),

@@ -8,7 +8,7 @@ use std::{
 };
 
 /// Debian's binary directories. The PATH of a user, of `su` or of a service manager often omits the sbin ones.
-const FOLDERS: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+const SYSTEM_DIRECTORIES: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
 /// The package of each binary that Trireme runs.
 const PACKAGES: &[(&str, &str)] = &[
@@ -34,7 +34,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 
 /// Finds a binary.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
-    env::split_paths(&search_path()).map(|folder| folder.join(program)).find(|candidate| candidate.is_file())
+    env::split_paths(&search_path()).map(|directory| directory.join(program)).find(|candidate| candidate.is_file())
 }
 
 /// The error message for a missing binary, with how to install it.
@@ -50,8 +50,9 @@ fn search_path() -> OsString {
 
 /// Appends any missing Debian directories to a PATH.
 fn complete(path: &OsStr) -> OsString {
-    let given: Vec<PathBuf> = env::split_paths(path).filter(|folder| folder.is_absolute()).collect();
-    let lacking = FOLDERS.map(Path::new).into_iter().filter(|folder| !given.iter().any(|g| g == folder));
+    let given: Vec<PathBuf> = env::split_paths(path).filter(|directory| directory.is_absolute()).collect();
+    let lacking =
+        SYSTEM_DIRECTORIES.map(Path::new).into_iter().filter(|directory| !given.iter().any(|g| g == directory));
     let all: Vec<&Path> = given.iter().map(PathBuf::as_path).chain(lacking).collect();
     // Entries that were split at colons contain none.
     env::join_paths(all).unwrap_or_else(|_| path.to_owned())
@@ -62,14 +63,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn administrators_programs_are_found_without_their_folders_in_the_path() {
+    fn sbin_binaries_are_found_outside_the_path() {
         let path = complete("/home/me/bin:/usr/bin:/bin".as_ref());
         assert_eq!(path, "/home/me/bin:/usr/bin:/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin");
         assert_eq!(complete("".as_ref()), "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
     }
 
     #[test]
-    fn what_is_missing_is_said_with_its_package() {
+    fn a_missing_binary_is_reported_with_its_package() {
         assert_eq!(missing("nft"), "nft is not installed (package nftables)");
         assert_eq!(missing("runc"), "runc is not installed (package runc, or containerd.io with Docker CE)");
         assert_eq!(missing("kubectl"), "kubectl is not installed");

@@ -38,13 +38,13 @@ pub(crate) async fn until(
     timeout: Duration,
     check: impl AsyncFn() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
         all_run(started, state)?;
         let Err(error) = check().await else { return Ok(()) };
-        ensure!(begun.elapsed() < timeout, "{what} is not ready after {} s: {error:#}", timeout.as_secs());
+        ensure!(start.elapsed() < timeout, "{what} is not ready after {} s: {error:#}", timeout.as_secs());
         // Back off, so that polling does not starve a slow machine.
-        tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, POLL * 25)).await;
+        tokio::time::sleep((start.elapsed() / 20).clamp(POLL, POLL * 25)).await;
     }
 }
 

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_takes_the_place_of_the_former_value_in_every_process_of_its_service() {
+    fn a_setting_overrides_the_flag_in_every_process_of_its_service() {
         let mut processes = ["controllers", "controllers-2", "network"].map(|name| process(name, "--grace=40s"));
         apply(&["controllers.grace=20s".parse().unwrap()], &mut processes).unwrap();
         let [first, second, other] = processes.map(|process| process.arguments);
@@ -84,13 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_is_not_started_is_refused_by_name() {
-        let refused = apply(&["kublet.max-pods=50".parse().unwrap()], &mut [process("kubelet", "")]);
-        assert_eq!(refused.unwrap_err().to_string(), "--set kublet.max-pods: no service named kublet is started");
+    fn a_service_that_is_not_started_is_rejected_by_name() {
+        let rejected = apply(&["kublet.max-pods=50".parse().unwrap()], &mut [process("kubelet", "")]);
+        assert_eq!(rejected.unwrap_err().to_string(), "--set kublet.max-pods: no service named kublet is started");
     }
 
     #[test]
-    fn a_setting_without_service_or_value_is_refused() {
+    fn a_setting_without_service_or_value_is_rejected() {
         for text in ["controllers", "controllers.x", "x=1", ".x=1", "controllers.=1"] {
             assert!(text.parse::<Setting>().is_err(), "{text}");
         }

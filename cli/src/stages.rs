@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_ends_after_those_that_write_through_it() {
+    fn a_service_stops_after_its_clients() {
         let names = ["apiserver", "controllers", "nats", "store-1", "kubelet-1"].map(str::to_owned);
         let [first, then, last] = stages(&names);
         assert_eq!((first, then), (vec!["controllers".to_owned(), "kubelet-1".into()], vec!["apiserver".to_owned()]));

@@ -1,13 +1,13 @@
 //! The state directory of an instance: where its files are, and what its names and ports are.
 //!
 //! ```text
-//! kubeconfig          the administrator's
-//! ports.json          which port is whose
+//! kubeconfig          the administrator's credentials
+//! ports.json          port assignments
 //! instance.json       id, network, nodes
 //! store.json          the store's cluster token and peer URLs
 //! pki/                keys, certificates, kubeconfigs of components
-//! data/<service>/     one folder a service, owned by it
-//! instances/          one file a node: the cloud-controller's inventory
+//! data/<service>/     each service's data directory
+//! instances/          the cloud-controller's inventory, one file per node
 //! libexec/            links to the trireme binary, named after the services
 //! loaded-images/      archives from `trireme image load`
 //! logs/<process>.log
@@ -216,7 +216,7 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> anyhow::Result<()> 
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
-        path.parent().map_or(Ok(()), |folder| fs::File::open(folder)?.sync_all())
+        path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
     };
     write().with_context(|| path.display().to_string())
 }
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_older_trireme_wrote_is_read() {
+    fn an_older_state_format_is_read() {
         let text = r#"{"version":1,"id":"0a1b2c","network":[10,200,7],"store_members":1,"nodes":{"1":true}}"#;
         let instance: Instance = serde_json::from_str(text).unwrap();
         assert!(instance.was_up);
@@ -234,22 +234,22 @@ mod tests {
     }
 
     #[test]
-    fn it_is_nobody_elses() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().join("state");
+    fn the_state_directory_is_private() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().join("state");
         fs::create_dir(&root).unwrap();
         State::open(&root).unwrap();
         assert_eq!(fs::metadata(&root).unwrap().permissions().mode() & 0o777, 0o700);
     }
 
     #[test]
-    fn a_lost_instance_has_the_id_that_it_had() {
-        let folder = tempfile::tempdir().unwrap();
-        let link = folder.path().join("link");
-        fs::create_dir(folder.path().join("real")).unwrap();
+    fn a_lost_instance_keeps_its_id() {
+        let directory = tempfile::tempdir().unwrap();
+        let link = directory.path().join("link");
+        fs::create_dir(directory.path().join("real")).unwrap();
         std::os::unix::fs::symlink("real", &link).unwrap();
         let known = State::open(&link.join("a/state")).unwrap().id();
-        fs::remove_dir_all(folder.path().join("real/a")).unwrap();
+        fs::remove_dir_all(directory.path().join("real/a")).unwrap();
         assert!(State::existing(&link.join("a/state")).is_none());
         assert_eq!(State::lost(&link.join("a/state")).unwrap().id(), known);
     }

@@ -9,8 +9,8 @@ use x509_parser::pem::Pem;
 
 /// The credential that has expired, and when.
 pub(super) fn expired(user: &AuthInfo, now: Timestamp) -> Option<(String, Timestamp)> {
-    let ends = [("client certificate", certificate(user)), ("token", token(user))];
-    ends.into_iter().find_map(|(what, at)| Some((what.to_owned(), at.filter(|at| *at < now)?)))
+    let expiries = [("client certificate", certificate(user)), ("token", token(user))];
+    expiries.into_iter().find_map(|(credential, at)| Some((credential.to_owned(), at.filter(|at| *at < now)?)))
 }
 
 /// The client certificate's expiry.
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_that_is_over_is_named() {
+    fn an_expired_token_is_reported() {
         let payload = URL_SAFE_NO_PAD.encode(br#"{"exp":1767225600}"#);
         let user: AuthInfo = serde_json::from_value(serde_json::json!({"token": format!("e30.{payload}.x")})).unwrap();
         let end = Timestamp::from_second(1_767_225_600).unwrap();

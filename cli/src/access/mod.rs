@@ -65,7 +65,7 @@ impl Api {
         let resolved =
             tokio::task::spawn_blocking(move || config::resolve(&flags)).await.unwrap_or_else(|e| Err(e.into()));
         let (config, proxy) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
-        let client = transport::client(&config, proxy).map_err(|e| Outcome::Unusable(faults::whole(&e)))?;
+        let client = transport::client(&config, proxy).map_err(|e| Outcome::Unusable(faults::error_chain(&e)))?;
         let expired = expiry::expired(&config.auth_info, Timestamp::now());
         let namespace = config.default_namespace;
         Ok(Self { client, server: config.cluster_url, namespace, expired })
@@ -94,7 +94,7 @@ impl Api {
         let value: Option<Value> = serde_json::from_slice(&body).ok();
         match value {
             Some(body) if (200..300).contains(&code) => Ok(Reply { headers, body }),
-            value => Err(refused(code, value, &body)),
+            value => Err(classify_response(code, value, &body)),
         }
     }
 
@@ -102,7 +102,7 @@ impl Api {
     ///
     /// # Errors
     /// The request got no response.
-    pub(crate) async fn page(&self, path: &str) -> Result<String, Outcome> {
+    pub(crate) async fn get_text(&self, path: &str) -> Result<String, Outcome> {
         let (_, _, body) = self.send(Method::GET, path, "*/*", None).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
@@ -124,31 +124,31 @@ impl Api {
         };
         let request = request.body(body).map_err(|e| Outcome::Unusable(e.to_string()))?;
         let exchange = async {
-            let response = self.client.send(request).await.map_err(|e| faults::judge(&e))?;
+            let response = self.client.send(request).await.map_err(|e| faults::classify(&e))?;
             let (head, body) = response.into_parts();
-            let body = body.collect().await.map_err(|e| faults::judge(&e))?.to_bytes();
+            let body = body.collect().await.map_err(|e| faults::classify(&e))?.to_bytes();
             Ok((head.status.as_u16(), head.headers, body.to_vec()))
         };
         match tokio::time::timeout(TIMEOUT, exchange).await {
-            Ok(answered) => answered,
+            Ok(received) => received,
             Err(_) => Err(Outcome::Silence(format!("no response within {} s", TIMEOUT.as_secs()))),
         }
     }
 }
 
 /// Classifies an error response.
-fn refused(code: u16, value: Option<Value>, body: &[u8]) -> Outcome {
+fn classify_response(code: u16, value: Option<Value>, body: &[u8]) -> Outcome {
     let status = value.filter(|value| value["kind"] == "Status").and_then(|value| serde_json::from_value(value).ok());
     match status {
         Some(status) => Outcome::Refused(Box::new(status)),
         None => {
             let text = String::from_utf8_lossy(&body[..body.len().min(200)]).trim().to_owned();
-            let said = format!("{code}: {text}");
+            let message = format!("{code}: {text}");
             // A load balancer returns this when none of its API servers responds.
             if code >= 500 {
-                Outcome::Refused(Box::new(Status::failure(code, Reason::ServiceUnavailable, said)))
+                Outcome::Refused(Box::new(Status::failure(code, Reason::ServiceUnavailable, message)))
             } else {
-                Outcome::Stranger(said)
+                Outcome::Stranger(message)
             }
         }
     }

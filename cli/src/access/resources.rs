@@ -49,7 +49,7 @@ impl Resource {
         if name.is_empty() { path } else { format!("{path}/{}", escape(name)) }
     }
 
-    fn is_called(&self, word: &str) -> bool {
+    fn has_name(&self, word: &str) -> bool {
         let word = word.to_lowercase();
         let (name, group) = word.split_once('.').unwrap_or((&word, ""));
         let group = group.strip_prefix(&format!("{}.", self.version)).unwrap_or(group);
@@ -69,7 +69,7 @@ impl Resources {
         let mut all = Vec::new();
         for list in [core?.body, groups?.body] {
             if list["kind"] != "APIGroupDiscoveryList" {
-                return Err(Outcome::Stranger(format!("discovery answered a {}", list["kind"])));
+                return Err(Outcome::Stranger(format!("discovery returned a {}", list["kind"])));
             }
             all.extend(list["items"].as_array().into_iter().flatten().flat_map(of_group));
         }
@@ -78,7 +78,7 @@ impl Resources {
 
     /// Resolves a resource name given by the user.
     pub(crate) fn called(&self, word: &str) -> Option<&Resource> {
-        self.0.iter().find(|resource| resource.is_called(word))
+        self.0.iter().find(|resource| resource.has_name(word))
     }
 
     /// The resource of a manifest's `apiVersion` and `kind`.
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resource_is_called_many_names() {
+    fn a_resource_is_found_by_any_of_its_names() {
         let group = serde_json::json!({"metadata": {"name": "apps"}, "versions": [{"version": "v1", "resources": [{
             "resource": "deployments", "responseKind": {"kind": "Deployment"}, "scope": "Namespaced",
             "singularResource": "deployment", "shortNames": ["deploy"],

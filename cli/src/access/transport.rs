@@ -36,13 +36,13 @@ async fn connect(server: Uri, proxy: Option<Proxy>) -> Result<TokioIo<TcpStream>
         if let Some((user, password)) = login {
             socks = socks.with_auth(user, password);
         }
-        socks.oneshot(server).await.map_err(|error| faults::whole(&error))
+        socks.oneshot(server).await.map_err(|error| faults::error_chain(&error))
     } else {
         let mut tunnel = Tunnel::new(url.clone(), tcp);
         if let Some((user, password)) = login {
             tunnel = tunnel.with_auth(format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))).parse()?);
         }
-        tunnel.oneshot(server).await.map_err(|error| faults::whole(&error))
+        tunnel.oneshot(server).await.map_err(|error| faults::error_chain(&error))
     };
     connected.map_err(|error| format!("proxy {}: {error}", url.host().unwrap_or_default()).into())
 }

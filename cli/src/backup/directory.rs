@@ -26,7 +26,7 @@ pub(super) fn prune(dir: &Path, latest: &str, keep: usize) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Selects only files that are named like ours and are older than `latest`, which survives even if the clock was set back.
+/// Selects only files that are named like backups and are older than `latest`, which survives even if the clock was set back.
 fn expired<'a>(names: &'a [String], latest: &str, keep: usize) -> Vec<&'a str> {
     let is_backup = |name: &str| DateTime::strptime(PATTERN, name).is_ok();
     let is_partial = |name: &str| name.ends_with(PARTIAL) && name.get(..latest.len()).is_some_and(is_backup);

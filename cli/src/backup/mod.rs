@@ -80,10 +80,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     created.with_context(|| format!("failed to create the directory {}", target.display()))?;
     let Some(interval) = options.every else { return backup.save_to_directory(target) };
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         let pause = match backup.save_to_directory(target) {
             // File names have a resolution of one second.
-            Ok(()) => interval.saturating_sub(began.elapsed()).max(Duration::from_secs(1)),
+            Ok(()) => interval.saturating_sub(started.elapsed()).max(Duration::from_secs(1)),
             Err(error) => {
                 eprintln!("trireme: backup failed; retrying: {}", terminal::plain(&format!("{error:#}")));
                 interval.min(RETRY)

@@ -76,7 +76,7 @@ pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
     }
     // After a move containerd cannot find its files; the containers are stopped through their cgroups instead.
     if former.is_empty() {
-        end_pods(state, &runtimes, &mut faults);
+        stop_pods(state, &runtimes, &mut faults);
     }
     faults.note(process::stop(state, &runtimes));
     let instance = faults.note(state.instance()).flatten();
@@ -118,16 +118,16 @@ fn remove_shared_files(state: &State) {
 }
 
 /// Stops the Pods of the running container runtimes concurrently.
-fn end_pods(state: &State, runtimes: &[String], faults: &mut Faults) {
+fn stop_pods(state: &State, runtimes: &[String], faults: &mut Faults) {
     let running = runtimes.iter().filter(|runtime| matches!(faults.note(process::pid(state, runtime)), Some(Some(_))));
     let running: Vec<&String> = running.collect();
-    let ended: Vec<_> = std::thread::scope(|scope| {
+    let stopped: Vec<_> = std::thread::scope(|scope| {
         let end = |runtime: &str| cri::remove_pods(&state.run().join(format!("{runtime}.sock")));
-        let ends: Vec<_> = running.iter().map(|runtime| scope.spawn(move || end(runtime))).collect();
-        ends.into_iter().map(|end| end.join().unwrap_or_else(|_| Err(anyhow!("a panic")))).collect()
+        let threads: Vec<_> = running.iter().map(|runtime| scope.spawn(move || end(runtime))).collect();
+        threads.into_iter().map(|end| end.join().unwrap_or_else(|_| Err(anyhow!("a panic")))).collect()
     });
-    for (runtime, ended) in running.into_iter().zip(ended) {
-        faults.note(ended.with_context(|| format!("{runtime} failed to stop its Pods")));
+    for (runtime, stopped) in running.into_iter().zip(stopped) {
+        faults.note(stopped.with_context(|| format!("{runtime} failed to stop its Pods")));
     }
 }
 
@@ -136,14 +136,14 @@ fn end_pods(state: &State, runtimes: &[String], faults: &mut Faults) {
 fn clean(state: &State, location: &State, instance: Option<&Instance>, faults: &mut Faults) -> usize {
     // Never the ID in instance.json: in a copy, that is the original's.
     let id = location.id();
-    let ended = faults.note(cgroup::kill(&id, cri::GRACE)).unwrap_or_default();
+    let stopped = faults.note(cgroup::kill(&id, cri::GRACE)).unwrap_or_default();
     let shared = instance.is_some_and(|known| known.id == id && known.nodes.get(&1) == Some(&true));
     if shared || host::has_link(&format!("trireme-{id}")) {
         clean_agents(state, &id, faults);
     }
     faults.note(unmount_below(&[state.root().join("nodes"), location.root().join("nodes"), location.run()]));
     host::remove(&id, faults);
-    host::remove_pod_namespaces(&ended.namespaces, faults);
+    host::remove_pod_namespaces(&stopped.namespaces, faults);
     cgroup::remove(&id);
     match fs::remove_dir_all(location.run()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -151,7 +151,7 @@ fn clean(state: &State, location: &State, instance: Option<&Instance>, faults: &
         }
         _ => {}
     }
-    ended.processes
+    stopped.processes
 }
 
 /// Runs the cleanup of the host-network node's proxy and network agent, since only they know everything that they

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use trireme_cloud_controller::inventory;
 
-use super::{end_pods, unmount_below};
+use super::{stop_pods, unmount_below};
 use crate::{cgroup, cri, faults::Faults, host, process, state::State, terminal};
 
 /// Stops the node's processes and Pods, and takes it out of the instance and the cloud-controller's inventory.
@@ -20,11 +20,11 @@ pub(super) fn remove(state: &State, name: &str) -> anyhow::Result<()> {
     process::stop(state, &["kubelet", "proxy", "network", "local-path"].map(|service| format!("{service}-{n}")))?;
     let mut faults = Faults::default();
     let runtime = [format!("containerd-{n}")];
-    end_pods(state, &runtime, &mut faults);
+    stop_pods(state, &runtime, &mut faults);
     faults.note(process::stop(state, &runtime));
-    let ended = faults.note(cgroup::kill_node(&instance.id, n, cri::GRACE)).unwrap_or_default();
+    let stopped = faults.note(cgroup::kill_node(&instance.id, n, cri::GRACE)).unwrap_or_default();
     faults.note(unmount_below(&[state.node(n), state.run().join(&runtime[0])]));
-    host::remove_pod_namespaces(&ended.namespaces, &mut faults);
+    host::remove_pod_namespaces(&stopped.namespaces, &mut faults);
     faults.note(host::disconnect(&instance, n));
     // Its Pods must not start elsewhere while they may still run here.
     faults.result()?;

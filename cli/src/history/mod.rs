@@ -65,8 +65,8 @@ fn target<'a>(
     let namespaced = resources.called(kind).map_or(!cluster_scoped, |resource| resource.namespaced);
     ensure!(!(namespaced && cluster_scoped), "--cluster-scoped does not apply: {resource} is namespaced");
     let namespace = if namespaced { api.namespace.as_str() } else { "" };
-    why::fit("name", name)?;
-    why::fit("namespace", namespace)?;
+    why::check_path_segment("name", name)?;
+    why::check_path_segment("namespace", namespace)?;
     Ok(Target { resource, namespace, name })
 }
 

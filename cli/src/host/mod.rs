@@ -217,7 +217,7 @@ mod tests {
 
     /// Needs root, like everything that involves nodes.
     #[test]
-    fn all_that_carries_the_id_goes_and_nothing_else() {
+    fn only_objects_with_the_instance_id_are_removed() {
         let id = format!("{:06x}", std::process::id());
         let other = format!("x{id}");
         for link in [format!("trb-{id}"), format!("tri-{other}")] {

@@ -88,7 +88,7 @@ pub(super) fn check(state: &State, settings: &NodeSettings) -> anyhow::Result<()
     let flags = Flags::of(settings)?;
     images::archives(flags.images.as_deref())?;
     let parts = parts(state, settings, &flags)?;
-    up::check_flags(&services(&parts, state, settings, &flags)?, &parts.programs, &flags.set)
+    up::check_flags(&services(&parts, state, settings, &flags)?, &parts.binaries, &flags.set)
 }
 
 /// Runs the node until SIGTERM or SIGINT. Then stops its Pods and reverts its changes to the host.
@@ -150,13 +150,13 @@ fn parts(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Resul
     Ok(Parts {
         name: settings.name.clone(),
         address: settings.address,
-        folder: state.node(1),
+        directory: state.node(1),
         kubelet_dir: settings.kubelet_dir.clone(),
         socket: state.run().join("containerd-1.sock"),
-        programs: multicall::link(state.root())?,
+        binaries: multicall::link(state.root())?,
         instance: state.id(),
         cgroup: format!("/trireme-{}-n1", state.id()),
-        pages: Ipv4Addr::LOCALHOST,
+        health_address: Ipv4Addr::LOCALHOST,
         ports: Ports::DEFAULT,
         containerd: flags.containerd.clone(),
         apparmor: true,
@@ -186,7 +186,7 @@ fn services(parts: &Parts, state: &State, settings: &NodeSettings, flags: &Flags
             format!("--bind-address={}", settings.address),
             format!("--port={DNS_PORT}"),
             format!("--cluster-dns={}", cluster.cluster_dns),
-            format!("--health-bind-address={}:{DNS_HEALTH_PORT}", parts.pages),
+            format!("--health-bind-address={}:{DNS_HEALTH_PORT}", parts.health_address),
         ]);
         processes.push(parts.service("dns", DNS_HEALTH_PORT, arguments));
     }

@@ -118,8 +118,8 @@ mod tests {
 
     /// Where cgroup v2 is mounted, beside v1 or alone.
     fn unified() -> Option<PathBuf> {
-        let places = [Path::new(CGROUPS).join("unified"), CGROUPS.into()];
-        places.into_iter().find(|place| place.join("cgroup.controllers").exists())
+        let candidates = [Path::new(CGROUPS).join("unified"), CGROUPS.into()];
+        candidates.into_iter().find(|mount| mount.join("cgroup.controllers").exists())
     }
 
     /// Needs root, like everything that involves nodes.

@@ -95,7 +95,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let prepare = async {
         images::import(&parts.socket, &archives)?;
-        images::pool::serve(images::Loaded::under(&options.dir), &parts.folder, &parts.socket)
+        images::pool::serve(images::Loaded::under(&options.dir), &parts.directory, &parts.socket)
     };
     runtime.block_on(supervise(containerd, &parts.socket, prepare, others.into()))?;
     // Only after an orderly stop: a node that crashed has not been removed.
@@ -134,7 +134,7 @@ pub(crate) async fn supervise(
 }
 
 fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Parts> {
-    let folder = options.dir.join(name);
+    let directory = options.dir.join(name);
     let file = |name: String| options.pki.join(name);
     let client = |identity: &str| {
         let kubeconfig = file(format!("{identity}.kubeconfig"));
@@ -142,21 +142,21 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         flags.extend(options.resources_endpoint.iter().map(|url| format!("--resources-endpoint={url}")));
         flags
     };
-    let resolvers = folder.join("resolv.conf");
+    let resolvers = directory.join("resolv.conf");
     std::fs::write(&resolvers, RESOLVERS).with_context(|| resolvers.display().to_string())?;
     let mut kubelet_client = client(&format!("kubelet-{name}"));
     kubelet_client.push(format!("--resolv-conf={}", resolvers.display()));
     let serving = format!("kubelet-{name}-server");
     Ok(Parts {
-        kubelet_dir: options.kubelet_dir.clone().unwrap_or_else(|| folder.join("kubelet")),
+        kubelet_dir: options.kubelet_dir.clone().unwrap_or_else(|| directory.join("kubelet")),
         name: name.to_owned(),
         address,
-        folder,
+        directory,
         socket: SOCKET.into(),
-        programs: multicall::link(&options.dir.join(name))?,
+        binaries: multicall::link(&options.dir.join(name))?,
         instance: String::new(),
         cgroup: "/trireme".to_owned(),
-        pages: Ipv4Addr::UNSPECIFIED,
+        health_address: Ipv4Addr::UNSPECIFIED,
         ports: Ports::DEFAULT,
         containerd: options.containerd.clone(),
         apparmor: false,

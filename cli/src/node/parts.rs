@@ -26,12 +26,12 @@ fn cni_plugins() -> PathBuf {
     features::cni_directory().unwrap_or_else(|| features::CNI_DIRECTORIES[0].into())
 }
 
-/// The flags that identify what the network agent owns, on a node whose directories are below `folder`.
-pub(crate) fn network_flags(folder: &Path, instance: &str) -> Vec<String> {
+/// The flags that identify what the network agent owns, on a node whose directories are below `directory`.
+pub(crate) fn network_flags(directory: &Path, instance: &str) -> Vec<String> {
     vec![
-        format!("--cni-conf-dir={}", folder.join("cni").display()),
+        format!("--cni-conf-dir={}", directory.join("cni").display()),
         format!("--cni-bin-dir={}", cni_plugins().display()),
-        format!("--ipam-dir={}", folder.join("ipam").display()),
+        format!("--ipam-dir={}", directory.join("ipam").display()),
         format!("--instance={instance}"),
         PODS.to_owned(),
     ]
@@ -47,19 +47,19 @@ pub(crate) struct Parts {
     pub(crate) name: String,
     pub(crate) address: Ipv4Addr,
     /// The parent of the node's directories.
-    pub(crate) folder: PathBuf,
-    /// Where the kubelet sees `folder/kubelet`.
+    pub(crate) directory: PathBuf,
+    /// Where the kubelet sees `directory/kubelet`.
     pub(crate) kubelet_dir: PathBuf,
     /// The CRI socket. containerd's state directory is beside it.
     pub(crate) socket: PathBuf,
     /// The directory of Trireme's binaries.
-    pub(crate) programs: PathBuf,
+    pub(crate) binaries: PathBuf,
     /// The instance's ID, in the names of shared kernel objects; empty for a node in its own container.
     pub(crate) instance: String,
     /// The parent of the Pods' cgroups.
     pub(crate) cgroup: String,
     /// The address of the health and metrics endpoints.
-    pub(crate) pages: Ipv4Addr,
+    pub(crate) health_address: Ipv4Addr,
     pub(crate) ports: Ports,
     /// The command-line options of containerd.
     pub(crate) containerd: Containerd,
@@ -85,7 +85,7 @@ pub(crate) struct Parts {
 pub(crate) struct Ports {
     pub(crate) stream: u16,
     pub(crate) kubelet: u16,
-    pub(crate) kubelet_pages: u16,
+    pub(crate) kubelet_health: u16,
     pub(crate) proxy: u16,
     pub(crate) network: u16,
     pub(crate) local_path: u16,
@@ -96,7 +96,7 @@ impl Ports {
     pub(crate) const DEFAULT: Self = Self {
         stream: 10_011,
         kubelet: 10_250,
-        kubelet_pages: 10_248,
+        kubelet_health: 10_248,
         proxy: 10_256,
         network: 10_261,
         local_path: 10_262,
@@ -107,28 +107,31 @@ impl Parts {
     pub(crate) fn service(&self, name: &str, port: u16, arguments: Vec<String>) -> Process {
         Process {
             name: name.to_owned(),
-            program: self.programs.join(format!("trireme-{name}")),
+            program: self.binaries.join(format!("trireme-{name}")),
             arguments: [arguments, self.common.clone()].concat(),
             environment: Vec::new(),
             namespace: None,
             niceness: 0,
-            ready: Ready::Http(self.pages, port),
+            ready: Ready::Http(self.health_address, port),
         }
     }
 
     /// Writes containerd's configuration; returns its process.
     pub(crate) fn containerd(&self) -> anyhow::Result<Process> {
-        let folder = self.folder.join("containerd");
-        let cni = self.folder.join("cni");
-        for folder in [Some(folder.as_path()), Some(cni.as_path()), self.socket.parent()].into_iter().flatten() {
-            fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+        let directory = self.directory.join("containerd");
+        let cni = self.directory.join("cni");
+        for directory in [Some(directory.as_path()), Some(cni.as_path()), self.socket.parent()].into_iter().flatten() {
+            fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         }
-        let overlay = features::supports_overlay(&folder).context("failed to probe for overlayfs")?;
+        let overlay = features::supports_overlay(&directory).context("failed to probe for overlayfs")?;
         if !overlay {
-            eprintln!("warning: overlayfs is unavailable in {}; using the slower native snapshotter", folder.display());
+            eprintln!(
+                "warning: overlayfs is unavailable in {}; using the slower native snapshotter",
+                directory.display()
+            );
         }
         let node = containerd::Node {
-            root: &folder.join("root"),
+            root: &directory.join("root"),
             socket: &self.socket,
             cni: &cni,
             cni_plugins: &cni_plugins(),
@@ -138,7 +141,7 @@ impl Parts {
             lower_oom_score: features::can_lower_oom_score(),
         };
         let (name, text) = self.containerd.configuration(&node)?;
-        let config = folder.join(name);
+        let config = directory.join(name);
         fs::write(&config, text).with_context(|| config.display().to_string())?;
         Ok(Process {
             name: "containerd".to_owned(),
@@ -156,23 +159,23 @@ impl Parts {
         let mut arguments = self.network_client.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
-            format!("--health-bind-address={}:{port}", self.pages),
+            format!("--health-bind-address={}:{port}", self.health_address),
         ]);
-        arguments.extend(network_flags(&self.folder, &self.instance));
+        arguments.extend(network_flags(&self.directory, &self.instance));
         self.service("network", port, arguments)
     }
 
     /// With a cloud-controller, a new Node stays tainted until that has initialized it.
     pub(crate) fn kubelet(&self, has_cloud_controller: bool) -> Process {
-        let port = self.ports.kubelet_pages;
+        let port = self.ports.kubelet_health;
         let mut arguments = self.kubelet_client.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
             format!("--node-ip={}", self.address),
             format!("--root-dir={}", self.kubelet_dir.display()),
             self.local_path_dir_flag(),
-            format!("--pod-log-dir={}", self.folder.join("pod-logs").display()),
-            format!("--pod-manifest-path={}", self.folder.join("manifests").display()),
+            format!("--pod-log-dir={}", self.directory.join("pod-logs").display()),
+            format!("--pod-manifest-path={}", self.directory.join("manifests").display()),
             format!("--container-runtime-endpoint=unix://{}", self.socket.display()),
             format!("--cgroup-root={}", self.cgroup),
             format!("--cgroup-driver={}", self.containerd.cgroup_driver.name()),
@@ -184,7 +187,7 @@ impl Parts {
             format!("--client-ca-file={}", self.authority.display()),
             "--cluster-dns=10.96.0.10".to_owned(),
             "--cluster-domain=cluster.local".to_owned(),
-            format!("--health-bind-address={}:{port}", self.pages),
+            format!("--health-bind-address={}:{port}", self.health_address),
         ]);
         arguments.extend(match &self.serving {
             Some(Pair { cert, key }) => {
@@ -202,14 +205,14 @@ impl Parts {
         arguments.extend([
             format!("--hostname-override={}", self.name),
             self.local_path_dir_flag(),
-            format!("--health-bind-address={}:{port}", self.pages),
+            format!("--health-bind-address={}:{port}", self.health_address),
         ]);
         self.service("local-path", port, arguments)
     }
 
     /// The provisioner creates volumes in this directory, and the kubelet mounts them from it.
     fn local_path_dir_flag(&self) -> String {
-        format!("--local-path-dir={}", self.folder.join("local-path").display())
+        format!("--local-path-dir={}", self.directory.join("local-path").display())
     }
 
     pub(crate) fn proxy(&self) -> Process {
@@ -217,7 +220,7 @@ impl Parts {
         let mut arguments = self.proxy_client.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
-            format!("--health-bind-address={}:{port}", self.pages),
+            format!("--health-bind-address={}:{port}", self.health_address),
         ]);
         arguments.extend(proxy_flags(&self.instance));
         self.service("proxy", port, arguments)

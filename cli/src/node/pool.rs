@@ -37,14 +37,14 @@ impl Pool {
         (1..u32::MAX >> self.prefix).map(move |n| (format!("node-{n}"), Ipv4Addr::from(u32::from(self.network) + n)))
     }
 
-    /// Takes the first node that no running process holds. Its directory is below the shared `folder`, and is its own
+    /// Takes the first node that no running process holds. Its directory is below the shared `directory`, and is its own
     /// as long as the lock is held.
     ///
     /// # Errors
     /// All nodes are taken, or the directory cannot be created.
-    pub(crate) fn take(self, folder: &Path) -> anyhow::Result<(String, Ipv4Addr, Lock)> {
+    pub(crate) fn take(self, directory: &Path) -> anyhow::Result<(String, Ipv4Addr, Lock)> {
         for (name, address) in self.nodes() {
-            if let Some(lock) = lock::try_take(&folder.join(&name))? {
+            if let Some(lock) = lock::try_take(&directory.join(&name))? {
                 return Ok((name, address, lock));
             }
         }
@@ -70,9 +70,9 @@ mod tests {
 
     #[test]
     fn a_new_node_takes_the_first_free_name() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let pool: Pool = "10.0.0.0/30".parse().unwrap();
-        let take = || pool.take(folder.path());
+        let take = || pool.take(directory.path());
         let (first, second) = (take().unwrap(), take().unwrap());
         assert_eq!((first.0.as_str(), second.0.as_str()), ("node-1", "node-2"));
         assert!(take().unwrap_err().to_string().contains("all 2 nodes"));

@@ -34,17 +34,17 @@ impl Supervised {
     /// Stops the process without restarting it.
     pub(crate) async fn stop(self) {
         // If the task has finished, there is nothing to stop.
-        let _ended = self.stop.send(());
+        let _exited = self.stop.send(());
         let _panicked = self.task.await;
     }
 }
 
 async fn supervise(process: Process, mut stopped: oneshot::Receiver<()>) {
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         match spawn(&process) {
             Ok(mut child) => tokio::select! {
-                ended = child.wait() => match ended {
+                exited = child.wait() => match exited {
                     Ok(status) => eprintln!("{} exited ({status}); restarting it", process.name),
                     Err(error) => eprintln!("{}: {error}", process.name),
                 },
@@ -53,7 +53,7 @@ async fn supervise(process: Process, mut stopped: oneshot::Receiver<()>) {
             Err(error) => eprintln!("cannot start {}: {error}", process.program.display()),
         }
         tokio::select! {
-            () = tokio::time::sleep(RESTART_DELAY.saturating_sub(begun.elapsed())) => {}
+            () = tokio::time::sleep(RESTART_DELAY.saturating_sub(started.elapsed())) => {}
             _ = &mut stopped => return,
         }
     }
@@ -113,12 +113,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = directory.path().join("log");
         let at = log.display();
-        let kept = Supervised::start(script(format!(
+        let supervised = Supervised::start(script(format!(
             "trap 'echo end >> {at}; exit' TERM; echo start >> {at}; \
              [ $(wc -l < {at}) -lt 2 ] && exit 1; while :; do sleep 0.05; done"
         )));
         assert_eq!(lines(&log, 2).await, ["start", "start"]);
-        kept.stop().await;
+        supervised.stop().await;
         assert_eq!(lines(&log, 3).await, ["start", "start", "end"]);
     }
 }

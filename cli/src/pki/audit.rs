@@ -12,7 +12,7 @@ pub(super) const RECORDER_PORT: u16 = 4444;
 pub(crate) fn configure(pki: &Pki, dir: &Path, host: &str, port: u16) -> anyhow::Result<[String; 2]> {
     let (policy, webhook) = (dir.join("audit-policy.yaml"), dir.join("audit-webhook.kubeconfig"));
     fs::write(&policy, trireme_recorder::AUDIT_POLICY).with_context(|| policy.display().to_string())?;
-    // The recorder already trusts this certificate to say who a user is.
+    // The recorder already trusts this certificate to assert a user's identity.
     let identity = Identity::front_proxy_client();
     let Pair { cert, key } = pki.issue(&identity)?;
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };

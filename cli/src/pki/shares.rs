@@ -117,14 +117,14 @@ mod tests {
 
     use super::*;
 
-    fn names(folder: &Path) -> BTreeSet<String> {
-        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    fn names(directory: &Path) -> BTreeSet<String> {
+        fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
     }
 
     #[test]
     fn only_the_controllers_get_a_ca_key() {
-        let folder = tempfile::tempdir().unwrap();
-        let (dir, shares) = (folder.path().join("pki"), folder.path().join("shares"));
+        let directory = tempfile::tempdir().unwrap();
+        let (dir, shares) = (directory.path().join("pki"), directory.path().join("shares"));
         let line = [
             "pki",
             &format!("--dir={}", dir.display()),

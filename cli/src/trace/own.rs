@@ -20,7 +20,7 @@ use crate::state::{Instance, State};
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A service's debug endpoint.
-struct Page {
+struct DebugEndpoint {
     service: String,
     address: SocketAddr,
     /// Its node's network namespace, since spans are served only to local callers.
@@ -30,19 +30,19 @@ struct Page {
 /// Returns the spans of a trace that the services still hold, and a note if they could not be found.
 pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(Vec<Span>, Option<String>)> {
     let path = format!("/debug/spans?trace={id}");
-    let pages = match State::existing(state) {
-        Some(state) => pages(&state)?,
+    let endpoints = match State::existing(state) {
+        Some(state) => endpoints(&state)?,
         None => Vec::new(),
     };
-    let gap = pages
+    let gap = endpoints
         .is_empty()
         .then(|| format!("showing API server spans only: no cluster found in {} (--state-dir)", state.display()));
     // A thread each, since a thread that entered a namespace stays there.
-    let asked: Vec<_> = pages
+    let requests: Vec<_> = endpoints
         .into_iter()
-        .map(|page| {
+        .map(|endpoint| {
             let path = path.clone();
-            thread::spawn(move || page.read(&path).map(|spans| read(&page.service, &spans)))
+            thread::spawn(move || endpoint.read(&path).map(|spans| read(&endpoint.service, &spans)))
         })
         .collect();
     let mut spans = match api.get(&path).await {
@@ -50,11 +50,11 @@ pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(
         Err(_) => Vec::new(),
     };
     // Skip services that are down.
-    spans.extend(asked.into_iter().filter_map(|thread| thread.join().ok()?.ok()).flatten());
+    spans.extend(requests.into_iter().filter_map(|thread| thread.join().ok()?.ok()).flatten());
     Ok((spans, gap))
 }
 
-impl Page {
+impl DebugEndpoint {
     fn read(&self, path: &str) -> anyhow::Result<Value> {
         if let Some(namespace) = &self.namespace {
             setns(File::open(Path::new("/run/netns").join(namespace))?, CloneFlags::CLONE_NEWNET)?;
@@ -62,9 +62,9 @@ impl Page {
         let mut stream = TcpStream::connect_timeout(&self.address, TIMEOUT)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         write!(stream, "GET {path} HTTP/1.0\r\nhost: {}\r\n\r\n", self.address)?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        let (head, body) = response.split_once("\r\n\r\n").context("no response")?;
         if !head.contains(" 200 ") {
             bail!("{}", head.lines().next().unwrap_or_default());
         }
@@ -73,21 +73,21 @@ impl Page {
 }
 
 /// The debug endpoints of an instance's services.
-fn pages(state: &State) -> anyhow::Result<Vec<Page>> {
+fn endpoints(state: &State) -> anyhow::Result<Vec<DebugEndpoint>> {
     let Some(instance) = state.instance()? else { return Ok(Vec::new()) };
     Ok(state.ports()?.iter().filter_map(|(name, port)| at(&instance, name, *port)).collect())
 }
 
-fn at(instance: &Instance, name: &str, port: u16) -> Option<Page> {
-    let (service, node) = page(name)?;
+fn at(instance: &Instance, name: &str, port: u16) -> Option<DebugEndpoint> {
+    let (service, node) = endpoint(name)?;
     let host = node.map_or(Ipv4Addr::LOCALHOST, |node| instance.node_address(node));
     let own = node.filter(|node| instance.nodes.get(node) == Some(&false));
     let namespace = own.map(|node| instance.namespace(node));
-    Some(Page { service: service.to_owned(), address: (host, port).into(), namespace })
+    Some(DebugEndpoint { service: service.to_owned(), address: (host, port).into(), namespace })
 }
 
 /// Maps a port name to the service whose endpoints it serves, and to its node if it has one.
-fn page(name: &str) -> Option<(&str, Option<u8>)> {
+fn endpoint(name: &str) -> Option<(&str, Option<u8>)> {
     let node = name.rsplit('-').next().and_then(|n| n.parse().ok());
     match name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-') {
         "kubelet-health" => Some(("kubelet", node)),
@@ -101,7 +101,7 @@ fn page(name: &str) -> Option<(&str, Option<u8>)> {
     }
 }
 
-fn read(service: &str, page: &Value) -> Vec<Span> {
+fn read(service: &str, endpoint: &Value) -> Vec<Span> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let one = |span: &Value| Span {
         id: text(&span["spanId"]),
@@ -112,7 +112,7 @@ fn read(service: &str, page: &Value) -> Vec<Span> {
         duration: span["durationMicros"].as_u64().unwrap_or_default(),
         error: span["error"].as_str().map(str::to_owned),
     };
-    page.as_array().into_iter().flatten().map(one).collect()
+    endpoint.as_array().into_iter().flatten().map(one).collect()
 }
 
 #[cfg(test)]
@@ -121,14 +121,14 @@ mod tests {
 
     #[test]
     fn ports_have_the_names_of_their_services() {
-        assert_eq!(page("store-health"), Some(("store", None)));
-        assert_eq!(page("store-3-health"), Some(("store", None)));
-        assert_eq!(page("kubelet-health-2"), Some(("kubelet", Some(2))));
-        assert_eq!(page("proxy-1"), Some(("proxy", Some(1))));
-        assert_eq!(page("scheduler"), Some(("scheduler", None)));
+        assert_eq!(endpoint("store-health"), Some(("store", None)));
+        assert_eq!(endpoint("store-3-health"), Some(("store", None)));
+        assert_eq!(endpoint("kubelet-health-2"), Some(("kubelet", Some(2))));
+        assert_eq!(endpoint("proxy-1"), Some(("proxy", Some(1))));
+        assert_eq!(endpoint("scheduler"), Some(("scheduler", None)));
         for other in ["store", "dns", "store-2", "store-peer", "kubelet-1", "apiserver", "nats", "containerd-stream-1"]
         {
-            assert_eq!(page(other), None, "{other}");
+            assert_eq!(endpoint(other), None, "{other}");
         }
     }
 }

@@ -8,13 +8,13 @@ use super::Span;
 
 /// The time of one component in a trace, in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Took {
+pub(super) struct ComponentTime {
     pub(super) service: String,
     pub(super) micros: u64,
 }
 
 /// The components by time taken, longest first. A component's concurrent work counts once.
-pub(super) fn by_service(spans: &[Span]) -> Vec<Took> {
+pub(super) fn by_service(spans: &[Span]) -> Vec<ComponentTime> {
     let mut children: HashMap<&str, Vec<Part>> = HashMap::new();
     for span in spans {
         children.entry(&span.parent).or_default().push((span.start, span.end()));
@@ -25,8 +25,10 @@ pub(super) fn by_service(spans: &[Span]) -> Vec<Took> {
         own.entry(&span.service).or_default().extend(between((span.start, span.end()), merged(inside)));
     }
     let sum = |parts| merged(parts).into_iter().map(|(start, end)| end - start).sum();
-    let mut all: Vec<Took> =
-        own.into_iter().map(|(service, parts)| Took { service: service.to_owned(), micros: sum(parts) }).collect();
+    let mut all: Vec<ComponentTime> = own
+        .into_iter()
+        .map(|(service, parts)| ComponentTime { service: service.to_owned(), micros: sum(parts) })
+        .collect();
     all.sort_by_key(|took| std::cmp::Reverse(took.micros));
     all
 }
@@ -70,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_whose_work_it_was() {
+    fn time_is_attributed_to_the_working_service() {
         let spans = [
             span("a", "", "apiserver", 0, 100),
             span("b", "a", "store", 10, 40),

@@ -11,7 +11,7 @@ const NARROW: usize = 20;
 const SERVICE: usize = 12;
 const NAME: usize = 52;
 const DURATION: usize = 9;
-/// What nothing follows from is left out below this part of the whole.
+/// Leaf spans shorter than this fraction of the trace are omitted.
 const SHORT: u64 = 500;
 /// Steps within a service that get their own line.
 const STEPS: [&str; 2] = ["cri.", "nft "];

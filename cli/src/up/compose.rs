@@ -14,7 +14,7 @@ use crate::state::{Instance, State};
 
 const FILE: &str = include_str!("../../../docker-compose.yml");
 /// Flags that differ in a container: addresses, paths and memory limits.
-const PLACES: [&str; 27] = [
+const CONTAINER_SPECIFIC: [&str; 27] = [
     "--advertise-address",
     "--advertise-client-urls",
     "--bind-address",
@@ -45,9 +45,10 @@ const PLACES: [&str; 27] = [
 ];
 
 /// Selects the flags that must match.
-fn alike(words: impl Iterator<Item = String>) -> BTreeSet<String> {
-    let is_place = |flag: &str| flag.split('=').next().is_some_and(|name| PLACES.contains(&name));
-    words.filter(|word| word.starts_with("--") && !is_place(word)).collect()
+fn comparable_flags(words: impl Iterator<Item = String>) -> BTreeSet<String> {
+    let is_container_specific =
+        |flag: &str| flag.split('=').next().is_some_and(|name| CONTAINER_SPECIFIC.contains(&name));
+    words.filter(|word| word.starts_with("--") && !is_container_specific(word)).collect()
 }
 
 fn indent(line: &str) -> usize {
@@ -58,13 +59,13 @@ fn indent(line: &str) -> usize {
 fn in_file(heading: &str) -> BTreeSet<String> {
     let part = FILE.lines().skip_while(|line| !line.starts_with(heading)).skip(1);
     let part = part.take_while(|line| line.is_empty() || indent(line) > indent(heading));
-    alike(part.map(|line| line.trim_start().trim_start_matches("- ").replace("$$HOSTNAME", "store-1")))
+    comparable_flags(part.map(|line| line.trim_start().trim_start_matches("- ").replace("$$HOSTNAME", "store-1")))
 }
 
 #[test]
 fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let state = State::open(folder.path())?;
+    let directory = tempfile::tempdir()?;
+    let state = State::open(directory.path())?;
     let instance = Instance {
         version: 1,
         id: state.id(),
@@ -82,7 +83,7 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         ports: &ports,
         pki: &pki,
         store: &super::StoreIdentity::open(&state, &instance)?,
-        programs: PathBuf::new(),
+        binaries: PathBuf::new(),
         otlp: None,
         containerd: &options.containerd,
         nats: true,
@@ -99,7 +100,7 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         ("  cloud-controller:", plan.cloud_controller()?),
         ("  recorder:", plan.recorder()?),
     ] {
-        let here = alike(process.arguments.iter().map(|flag| flag.replace(&keys, "/pki")));
+        let here = comparable_flags(process.arguments.iter().map(|flag| flag.replace(&keys, "/pki")));
         assert_eq!(in_file(heading), here, "{heading}");
     }
     Ok(())

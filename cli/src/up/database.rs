@@ -49,7 +49,7 @@ impl Choice {
     }
 }
 
-/// Two clusters would corrupt each other's rows, and a copied state directory cannot be told from a moved one.
+/// Two clusters would corrupt each other's rows, and a copied state directory cannot be distinguished from a moved one.
 pub(super) fn confirm_after_relocation(state: &State, choice: Option<&Choice>) -> anyhow::Result<()> {
     ensure!(
         choice.is_some() || !Files::of(state).url.exists(),

@@ -9,10 +9,10 @@ mod cloud_controller;
 mod compose;
 mod database;
 mod examples;
+mod host_network;
 mod loopback;
 mod node;
 mod options;
-mod place;
 mod ports;
 mod preflight;
 mod relocate;
@@ -40,10 +40,10 @@ use self::{
     store_identity::StoreIdentity,
 };
 pub(crate) use self::{
+    host_network::release_host_network,
     loopback::resolves_through_loopback,
     node::cleanups,
     options::{Options, members as store_members, otlp_endpoint},
-    place::release_host_network,
     preflight::{check_node_prerequisites, flags as check_flags},
     services::store_port,
 };
@@ -72,7 +72,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 fn bring_up(options: &Options) -> anyhow::Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     if crate::join::is_joined_node(&options.state_dir) {
         bail!(
             "{} holds a joined node, which `trireme agent` runs; use another --state-dir",
@@ -103,7 +103,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     relocate::adopt(&state, database.as_ref(), &screen)?;
     // Subnets and the host network are allocated under a host-wide lock, which is held until the allocation is visible.
     let machine = on_node.then(|| lock::take(Path::new(RUN))).transpose()?;
-    let mut instance = instance(&state, options, on_node, Path::new(place::HOLDER))?;
+    let mut instance = instance(&state, options, on_node, Path::new(host_network::HOLDER))?;
     let names = services::port_names(instance.store_members, options.controllers, instance.nodes.keys().copied());
     let ports = Ports::choose(&state, &names, &instance.nodes, options)?;
     let pki = Pki::open(&state.pki())?;
@@ -116,7 +116,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         ports: &ports,
         pki: &pki,
         store: &StoreIdentity::open(&state, &instance)?,
-        programs: multicall::link(state.root())?,
+        binaries: multicall::link(state.root())?,
         otlp: options.otlp.as_deref(),
         containerd: &options.containerd,
         // A running bus stays in use, whichever parts are requested now.
@@ -130,7 +130,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     let server = plan.server(std::net::Ipv4Addr::LOCALHOST)?;
     crate::pki::admin(&pki, &server)?.write(&state.kubeconfig())?;
     let processes = processes(&plan, &parts, options)?;
-    preflight::flags(&processes, &plan.programs, &options.set)?;
+    preflight::flags(&processes, &plan.binaries, &options.set)?;
     remembered::save(&state, options)?;
     prepare_host(&state, &instance, &screen)?;
 
@@ -186,8 +186,8 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         anyhow::Ok(())
     })?;
     ready::all_run(&all, &state)?;
-    let place = if options.only.is_empty() { place::summary(&instance) } else { String::new() };
-    screen.summary(&state, &processes, &server, &place, begun.elapsed())?;
+    let network_summary = if options.only.is_empty() { host_network::summary(&instance) } else { String::new() };
+    screen.summary(&state, &processes, &server, &network_summary, started.elapsed())?;
     if whole && !instance.was_up {
         instance.was_up = true;
         state.write_instance(&instance)?;
@@ -216,8 +216,8 @@ fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::
 }
 
 /// Describes what a failed `up` left running, and how to stop it.
-fn left_running(folder: &Path) -> Option<String> {
-    let state = State::existing(folder)?;
+fn left_running(directory: &Path) -> Option<String> {
+    let state = State::existing(directory)?;
     let count = process::count(&state).ok().filter(|count| *count > 0)?;
     let (are, them) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
     Some(format!("{count} {are} still running; stop {them} with `trireme down{}`", options::state_flag(&state)))
@@ -236,9 +236,9 @@ fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> a
     let mut nodes: BTreeMap<u8, bool> = known.as_ref().map(|k| k.nodes.clone()).unwrap_or_default();
     if on_node {
         // Containers may be using the node's own network namespace until `down` removes it.
-        let stays_apart =
+        let stays_isolated =
             known.as_ref().is_some_and(|k| k.nodes.get(&1) == Some(&false) && host::has_namespace(&k.namespace(1)));
-        let shares = !stays_apart && place::take_host_network(state, holder)?;
+        let shares = !stays_isolated && host_network::take_host_network(state, holder)?;
         for n in 1..=options.nodes {
             nodes.entry(n).or_insert(n == 1 && shares);
         }
@@ -366,8 +366,8 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
     for kubelet in kubelets {
         kubelet.start(state)?;
     }
-    for (name, why) in changed {
-        screen.say(&format!("{name}: restarted, {why}"))?;
+    for (name, reason) in changed {
+        screen.notice(&format!("{name}: restarted, {reason}"))?;
     }
     Ok(())
 }
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_that_are_not_wanted_any_more_are_found() {
+    fn surplus_workers_are_found() {
         let running = ["store-1", "controllers", "controllers-2", "controllers-3"].map(str::to_owned);
         let wanted = [sleeper("controllers"), sleeper("controllers-2")];
         assert_eq!(superfluous(running.into(), &wanted), ["controllers-3"]);
@@ -411,16 +411,19 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failed_up_leaves_is_said() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().join("my state");
+    fn a_failed_up_reports_running_processes() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().join("my state");
         assert_eq!(left_running(&root), None);
         let state = State::open(&root).unwrap();
         assert_eq!(left_running(&root), None);
-        for (name, said) in [("a", "1 process is still running; "), ("b", "2 processes are still running; ")] {
+        for (name, expected) in [("a", "1 process is still running; "), ("b", "2 processes are still running; ")] {
             sleeper(name).start(&state).unwrap();
             let left = left_running(&root).unwrap();
-            assert!(left.starts_with(said) && left.contains(&format!("--state-dir '{}'", root.display())), "{left}");
+            assert!(
+                left.starts_with(expected) && left.contains(&format!("--state-dir '{}'", root.display())),
+                "{left}"
+            );
         }
         stop_all(&state);
         assert_eq!(left_running(&root), None);
@@ -428,10 +431,10 @@ mod tests {
 
     /// Only one instance at a time holds it, and only one that has nodes.
     #[test]
-    fn this_machines_network_is_taken_by_who_needs_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let holder = folder.path().join("host-network");
-        let [a, b] = ["a", "b"].map(|name| State::open(&folder.path().join(name)).unwrap());
+    fn the_host_network_is_taken_only_when_needed() {
+        let directory = tempfile::tempdir().unwrap();
+        let holder = directory.path().join("host-network");
+        let [a, b] = ["a", "b"].map(|name| State::open(&directory.path().join(name)).unwrap());
         let up = |state: &State, nodes: &str| {
             let options = options(&[&format!("--nodes={nodes}")]);
             instance(state, &options, nodes != "0", &holder).unwrap().nodes

@@ -60,17 +60,17 @@ impl<'a> Node<'a> {
         let Plan { state, instance, pki, .. } = self.plan;
         let (name, address, host) = (self.name(), self.address(), instance.host_address());
         Ok(Parts {
-            folder: state.node(self.n),
+            directory: state.node(self.n),
             kubelet_dir: state.node(self.n).join("kubelet"),
             socket: self.socket(),
-            programs: self.plan.programs.clone(),
+            binaries: self.plan.binaries.clone(),
             instance: instance.id.clone(),
             cgroup: instance.cgroup(self.n),
-            pages: address,
+            health_address: address,
             ports: Ports {
                 stream: self.port("containerd-stream")?,
                 kubelet: self.port("kubelet")?,
-                kubelet_pages: self.port("kubelet-health")?,
+                kubelet_health: self.port("kubelet-health")?,
                 proxy: self.port("proxy")?,
                 network: self.port("network")?,
                 local_path: self.port("local-path")?,

@@ -112,8 +112,8 @@ impl Options {
     /// The parts to start.
     pub(crate) fn parts(&self) -> BTreeSet<Part> {
         use clap::ValueEnum as _;
-        let asked = if self.only.is_empty() { Part::value_variants() } else { self.only.as_slice() };
-        let mut parts: BTreeSet<Part> = asked.iter().copied().collect();
+        let requested = if self.only.is_empty() { Part::value_variants() } else { self.only.as_slice() };
+        let mut parts: BTreeSet<Part> = requested.iter().copied().collect();
         if parts.contains(&Part::Kubelet) {
             parts.insert(Part::Containerd);
         }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collectors_url_is_one() {
+    fn the_collector_url_is_validated() {
         for url in ["http://127.0.0.1:4317", "https://collector.example/otlp", "http://[::1]:4317"] {
             assert_eq!(otlp_endpoint(url).as_deref(), Ok(url));
         }

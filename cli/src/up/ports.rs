@@ -74,8 +74,8 @@ impl Ports {
                 }
             }
             let is_idle_store = name.starts_with("store") && !options.parts().contains(&Part::Store);
-            let is_kept = known.is_some_and(|port| is_idle_store || runs || becomes(is_unused, port, deadline));
-            if !is_kept {
+            let is_reusable = known.is_some_and(|port| is_idle_store || runs || becomes(is_unused, port, deadline));
+            if !is_reusable {
                 if let Some(port) = known.filter(|_| is_fixed(name, &ports)) {
                     bail!(
                         "the store's peer port {port} is in use, perhaps by a copy of this cluster; \
@@ -177,9 +177,9 @@ mod tests {
     use crate::{process::Process, process::Ready, up::options::options};
 
     #[test]
-    fn a_port_that_another_program_took_is_chosen_anew() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = State::open(&folder.path().join("state")).unwrap();
+    fn a_port_taken_by_another_process_is_reassigned() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(&directory.path().join("state")).unwrap();
         let names = ["scheduler", "store-peer", "dns-health"].map(str::to_owned);
         let choose = || Ports::choose(&state, &names, &BTreeMap::new(), &options(&[])).unwrap();
         let before = choose();
@@ -218,8 +218,8 @@ mod tests {
     /// Clients that know only a Node's name expect this port.
     #[test]
     fn kubelets_have_their_usual_port_unless_another_program_has_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = State::open(&folder.path().join("state")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(&directory.path().join("state")).unwrap();
         let names = ["kubelet-1", "kubelet-2", "kubelet-3", "kubelet-health-2"].map(str::to_owned);
         let choose = || {
             let ports = Ports::choose(&state, &names, &[(1, true), (2, false), (3, false)].into(), &options(&[]));

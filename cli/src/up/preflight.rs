@@ -110,8 +110,8 @@ pub(crate) fn store(parts: &BTreeSet<Part>, options: &Options, state: Option<&St
 ///
 /// # Errors
 /// One line, or the service's output.
-pub(crate) fn flags(processes: &[Process], programs: &Path, settings: &[Setting]) -> anyhow::Result<()> {
-    for process in processes.iter().filter(|process| process.program.starts_with(programs)) {
+pub(crate) fn flags(processes: &[Process], binaries: &Path, settings: &[Setting]) -> anyhow::Result<()> {
+    for process in processes.iter().filter(|process| process.program.starts_with(binaries)) {
         let name = &process.name;
         if !process.program.is_file() {
             bail!("{} is not built: run `cargo xtask build`", process.program.display());
@@ -147,9 +147,9 @@ mod tests {
     }
 
     #[test]
-    fn an_api_server_without_a_store_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = State::open(folder.path()).unwrap();
+    fn an_api_server_without_a_store_is_rejected() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(directory.path()).unwrap();
         let check = |line: &[&str]| {
             let options = options(line);
             store(&options.parts(), &options, Some(&state)).map_err(|error| error.to_string())
@@ -163,9 +163,9 @@ mod tests {
     }
 
     #[test]
-    fn wrong_flags_are_refused_in_the_services_words() {
-        let folder = tempfile::tempdir().unwrap();
-        let program = folder.path().join("trireme-controllers");
+    fn invalid_flags_are_rejected_with_the_services_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let program = directory.path().join("trireme-controllers");
         let process = |flag: &str| Process {
             name: "controllers".into(),
             program: program.clone(),
@@ -176,13 +176,13 @@ mod tests {
             ready: Ready::Tcp(1),
         };
         let check = |flag: &str, line: &[&str]| {
-            flags(&[process(flag)], folder.path(), &options(line).set).map_err(|error| error.to_string())
+            flags(&[process(flag)], directory.path(), &options(line).set).map_err(|error| error.to_string())
         };
         assert!(check("--a=1", &[]).unwrap_err().contains("cargo xtask build"));
         fs::write(&program, "#!/bin/sh\n[ \"$1 $2\" = '--a=1 --help' ] && exit\necho \"no $1\" >&2\nexit 2\n").unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         assert_eq!(check("--a=1", &["--set=controllers.a=1"]), Ok(()));
         assert_eq!(check("--b=1", &["--set=controllers.b=1"]), Err("controllers: no --b=1".to_owned()));
-        assert_eq!(check("--b=1", &["--set=scheduler.b=1"]), Ok(()), "what the user does not set is right");
+        assert_eq!(check("--b=1", &["--set=scheduler.b=1"]), Ok(()), "the default flags are valid");
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: 
     );
     if known.is_some() {
         database::confirm_after_relocation(state, database)?;
-        screen.say("The state directory was moved or copied; adopting it.")?;
+        screen.notice("The state directory was moved or copied; adopting it.")?;
         down::stop(state)?;
         ports::release(state)?;
     }

@@ -50,7 +50,7 @@ impl Screen {
     }
 
     /// Prints a notice on standard output.
-    pub(crate) fn say(&self, line: &str) -> anyhow::Result<()> {
+    pub(crate) fn notice(&self, line: &str) -> anyhow::Result<()> {
         self.bar.suspend(|| terminal::line(line))
     }
 
@@ -61,13 +61,13 @@ impl Screen {
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
         self.bar.set_message(terminal::plain(what));
-        let (mut work, begun) = (pin!(work), Instant::now());
+        let (mut work, started) = (pin!(work), Instant::now());
         loop {
             if let Ok(result) = tokio::time::timeout(REPORT_INTERVAL, &mut work).await {
                 return self.step(what, result);
             }
             if self.bar.is_hidden() {
-                self.progress(&format!("  waiting {what} ({} s)", begun.elapsed().as_secs()));
+                self.progress(&format!("  waiting {what} ({} s)", started.elapsed().as_secs()));
             }
         }
     }
@@ -78,7 +78,7 @@ impl Screen {
         state: &State,
         processes: &[Process],
         server: &str,
-        place: &str,
+        network_summary: &str,
         took: Duration,
     ) -> anyhow::Result<()> {
         self.bar.finish_and_clear();
@@ -91,7 +91,7 @@ impl Screen {
         if process::pid(state, "apiserver")?.is_some() {
             lines.push(format!("The API server is at {server}."));
         }
-        lines.extend((!place.is_empty()).then(|| place.to_owned()));
+        lines.extend((!network_summary.is_empty()).then(|| network_summary.to_owned()));
         let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
         let on_path = program::find("trireme").and_then(|found| found.canonicalize().ok()).as_ref() == Some(&binary);
         let trireme = if on_path { "trireme".to_owned() } else { shell::quoted(&binary) };

@@ -21,7 +21,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) pki: &'a Pki,
     pub(super) store: &'a StoreIdentity,
     /// The directory of Trireme's binaries.
-    pub(crate) programs: PathBuf,
+    pub(crate) binaries: PathBuf,
     pub(crate) otlp: Option<&'a str>,
     /// The user's options for the nodes' containerd.
     pub(crate) containerd: &'a Containerd,
@@ -81,7 +81,7 @@ impl Plan<'_> {
         arguments.extend(self.common());
         Process {
             name: name.to_owned(),
-            program: self.programs.join(format!("trireme-{service}")),
+            program: self.binaries.join(format!("trireme-{service}")),
             arguments,
             environment: Vec::new(),
             namespace: None,

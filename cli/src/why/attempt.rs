@@ -10,7 +10,7 @@ use trireme_diagnosis::{Answer, Call, Component, Facts, Object, Outcome, Purpose
 use trireme_machinery::names;
 use trireme_machinery::status::{Reason, Status};
 
-use super::{client_side, file, gather, is_wrong};
+use super::{client_side, file, gather, is_problem};
 use crate::access::{Api, Content, Resource, Resources, escape};
 use crate::manifests;
 
@@ -37,7 +37,7 @@ pub(super) async fn explain(
                 let about = Subject { kind: "File".to_owned(), name, ..Subject::default() };
                 // The outermost context is the file name.
                 let causes: Vec<String> = error.chain().skip(1).map(ToString::to_string).collect();
-                return Ok(refused(about, "YAML", Status::failure(400, Reason::BadRequest, causes.join(": "))));
+                return Ok(rejected(about, "YAML", Status::failure(400, Reason::BadRequest, causes.join(": "))));
             }
         }
     }
@@ -50,7 +50,7 @@ pub(super) async fn explain(
             return Ok(rejected_by_kubectl(about, &problem));
         }
         let answer = one(api, resources, about.clone(), &objects, at).await;
-        if is_wrong(&answer) {
+        if is_problem(&answer) {
             return Ok(answer);
         }
         if let Some(problem) = client_side::check(manifest, &about.namespace) {
@@ -74,7 +74,7 @@ fn subject(api: &Api, resources: &Resources, manifest: &Value) -> Subject {
 fn rejected_by_kubectl(about: Subject, problem: &client_side::Problem) -> Answer {
     let status = Status::failure(422, Reason::Invalid, &problem.message);
     let mut answer =
-        refused(about, "kubectl apply", status.with_cause("FieldValueInvalid", &problem.message, problem.field));
+        rejected(about, "kubectl apply", status.with_cause("FieldValueInvalid", &problem.message, problem.field));
     answer.next = vec![problem.remedy.to_owned()];
     answer
 }
@@ -92,20 +92,20 @@ async fn one(api: &Api, resources: &Resources, about: Subject, file: &[Value], a
             return answer;
         }
         let field = if version.is_empty() { "apiVersion" } else { "kind" };
-        let words = format!("no matches for kind {kind:?} in version {version:?}");
-        let status = Status::failure(400, Reason::BadRequest, &words).with_cause("FieldValueInvalid", words, field);
-        return refused(about, "GET /apis", status);
+        let message = format!("no matches for kind {kind:?} in version {version:?}");
+        let status = Status::failure(400, Reason::BadRequest, &message).with_cause("FieldValueInvalid", message, field);
+        return rejected(about, "GET /apis", status);
     };
     for (field, word) in [("metadata.name", &about.name), ("metadata.namespace", &about.namespace)] {
         if let Some(fault) = names::is_path_segment(word).first() {
             let status = Status::failure(400, Reason::BadRequest, fault).with_cause("FieldValueInvalid", fault, field);
-            return refused(about.clone(), "GET /apis", status);
+            return rejected(about.clone(), "GET /apis", status);
         }
     }
     let (request, tried) = attempt(api, resource, &about, manifest).await;
     let wanted = match tried {
         Ok(wanted) => wanted,
-        Err(Outcome::Refused(status)) if file::makes_missing(before, &status.message) => {
+        Err(Outcome::Refused(status)) if file::creates_missing(before, &status.message) => {
             return elsewhere(api, resource, about, manifest).await;
         }
         Err(outcome) => return failed(api, about, request, outcome).await,
@@ -134,16 +134,16 @@ async fn attempt(
     manifest: &Value,
 ) -> (String, Result<Value, Outcome>) {
     let own = resource.path(&about.namespace, &about.name);
-    let (request, made) = create(api, resource, &about.namespace, manifest).await;
+    let (request, created) = create(api, resource, &about.namespace, manifest).await;
     // The API server validates the manifest before it notices that the object already exists.
-    let is_final = match &made {
+    let is_final = match &created {
         Err(Outcome::Refused(status)) => {
-            is_wrong_itself(status) || about.name.is_empty() || api.get(&own).await.is_err()
+            is_invalid_regardless(status) || about.name.is_empty() || api.get(&own).await.is_err()
         }
         _ => true,
     };
     if is_final {
-        return (request, made);
+        return (request, created);
     }
     // Lists are replaced, as an apply would leave them, but a Pod's lists have entries that are not in its manifest.
     let kind = match resource.kind.as_str() {
@@ -163,12 +163,12 @@ async fn create(api: &Api, resource: &Resource, namespace: &str, manifest: &Valu
         metadata.remove("resourceVersion");
     }
     let content = Content { kind: "application/json", body: manifest.to_string().into_bytes() };
-    let made = api.call(Method::POST, &format!("{all}?{OPTIONS}"), "application/json", Some(content)).await;
-    (format!("POST {all}?dryRun=All"), made.map(|reply| reply.body))
+    let created = api.call(Method::POST, &format!("{all}?{OPTIONS}"), "application/json", Some(content)).await;
+    (format!("POST {all}?dryRun=All"), created.map(|reply| reply.body))
 }
 
 /// Whether a field is invalid, other than because the object already holds its address or port.
-fn is_wrong_itself(status: &Status) -> bool {
+fn is_invalid_regardless(status: &Status) -> bool {
     matches!(status.code, 400 | 422) && !status.message.contains("already allocated")
 }
 
@@ -180,9 +180,9 @@ async fn elsewhere(api: &Api, resource: &Resource, about: Subject, manifest: &Va
         manifest["metadata"]["namespace"] = json!("default");
         let (request, tried) = create(api, resource, "default", &manifest).await;
         if let Err(Outcome::Refused(status)) = tried
-            && is_wrong_itself(&status)
+            && is_invalid_regardless(&status)
         {
-            let answer = refused(about.clone(), &request, *status);
+            let answer = rejected(about.clone(), &request, *status);
             if answer.component == Component::Validation {
                 return answer;
             }
@@ -204,13 +204,13 @@ enum Pods {
 
 impl Pods {
     /// Compares the existing object with the desired one.
-    fn of(there: Option<&Object>, wanted: &Value) -> Self {
-        let Some(Object(there)) = there else { return Self::More };
+    fn of(existing: Option<&Object>, wanted: &Value) -> Self {
+        let Some(Object(existing)) = existing else { return Self::More };
         let count = |object: &Value, part: &str| object[part]["replicas"].as_i64().unwrap_or_default();
-        if count(wanted, "spec") > count(there, "status") {
+        if count(wanted, "spec") > count(existing, "status") {
             return Self::More;
         }
-        let is_same = TEMPLATES.iter().all(|path| there.pointer(path) == wanted.pointer(path));
+        let is_same = TEMPLATES.iter().all(|path| existing.pointer(path) == wanted.pointer(path));
         if is_same { Self::AsTheyAre } else { Self::Replaced }
     }
 }
@@ -232,13 +232,13 @@ async fn template(api: &Api, about: &Subject, manifest: &Value, file: &[Value]) 
     // whole file is applied.
     if status.code != 403
         || status.message.contains(" cannot create resource ")
-        || file::makes_missing(file, &status.message)
+        || file::creates_missing(file, &status.message)
     {
         return None;
     }
     let about = Subject { kind: "a Pod of".to_owned(), namespace: String::new(), name: named(about) };
-    let answer = refused(about, &format!("POST {path}?dryRun=All"), *status);
-    is_wrong(&answer).then_some(answer)
+    let answer = rejected(about, &format!("POST {path}?dryRun=All"), *status);
+    is_problem(&answer).then_some(answer)
 }
 
 fn named(about: &Subject) -> String {
@@ -253,7 +253,7 @@ async fn failed(api: &Api, about: Subject, request: String, outcome: Outcome) ->
     diagnose(&facts)
 }
 
-fn refused(about: Subject, request: &str, status: Status) -> Answer {
+fn rejected(about: Subject, request: &str, status: Status) -> Answer {
     let mut facts = Facts::new(Timestamp::now(), about);
     let outcome = Outcome::Refused(Box::new(status));
     facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Try, outcome });
@@ -270,17 +270,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_apply_makes_pods_or_leaves_them() {
-        let there = |replicas: i64| {
+    fn an_apply_creates_replaces_or_keeps_pods() {
+        let existing = |replicas: i64| {
             Object(
                 json!({"spec": {"replicas": 2, "template": {"spec": {"image": "a"}}}, "status": {"replicas": replicas}}),
             )
         };
         let wanted = |replicas: i64, image: &str| json!({"spec": {"replicas": replicas, "template": {"spec": {"image": image}}}});
-        assert_eq!(Pods::of(Some(&there(2)), &wanted(2, "a")), Pods::AsTheyAre);
-        assert_eq!(Pods::of(Some(&there(2)), &wanted(2, "b")), Pods::Replaced);
-        assert_eq!(Pods::of(Some(&there(2)), &wanted(3, "a")), Pods::More);
-        assert_eq!(Pods::of(Some(&there(1)), &wanted(2, "a")), Pods::More);
+        assert_eq!(Pods::of(Some(&existing(2)), &wanted(2, "a")), Pods::AsTheyAre);
+        assert_eq!(Pods::of(Some(&existing(2)), &wanted(2, "b")), Pods::Replaced);
+        assert_eq!(Pods::of(Some(&existing(2)), &wanted(3, "a")), Pods::More);
+        assert_eq!(Pods::of(Some(&existing(1)), &wanted(2, "a")), Pods::More);
         assert_eq!(Pods::of(None, &wanted(2, "a")), Pods::More);
     }
 }

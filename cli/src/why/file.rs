@@ -16,12 +16,12 @@ pub(super) fn defines(manifests: &[Value], api_version: &str, kind: &str) -> boo
 }
 
 /// Whether the rejection is about a missing object that one of these creates: `namespaces "shop" not found`.
-pub(super) fn makes_missing(manifests: &[Value], refusal: &str) -> bool {
+pub(super) fn creates_missing(manifests: &[Value], rejection: &str) -> bool {
     manifests.iter().any(|object| {
         let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        let ways = [format!("\"{name}\" not found"), format!("with name {name} was found")];
-        refusal.to_lowercase().contains(&kind) && ways.iter().any(|way| refusal.contains(way))
+        let phrasings = [format!("\"{name}\" not found"), format!("with name {name} was found")];
+        rejection.to_lowercase().contains(&kind) && phrasings.iter().any(|way| rejection.contains(way))
     })
 }
 
@@ -33,10 +33,10 @@ mod tests {
 
     /// Error messages from Kubernetes 1.37.
     #[test]
-    fn what_the_file_makes_itself_is_not_missing() {
+    fn objects_created_by_the_file_are_not_missing() {
         let named = |kind: &str, name: &str| json!({"kind": kind, "metadata": {"name": name}});
-        let made = [named("Namespace", "shop"), named("ServiceAccount", "web"), named("PriorityClass", "high")];
-        for (refusal, is_made) in [
+        let created = [named("Namespace", "shop"), named("ServiceAccount", "web"), named("PriorityClass", "high")];
+        for (rejection, is_created) in [
             (r#"namespaces "shop" not found"#, true),
             (r#"namespaces "other" not found"#, false),
             (
@@ -47,7 +47,7 @@ mod tests {
             (r#"pods "web-" is forbidden: no PriorityClass with name low was found"#, false),
             (r#"secrets "shop" not found"#, false),
         ] {
-            assert_eq!(makes_missing(&made, refusal), is_made, "{refusal}");
+            assert_eq!(creates_missing(&created, rejection), is_created, "{rejection}");
         }
     }
 

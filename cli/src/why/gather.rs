@@ -56,7 +56,7 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
     if is_down || facts.failing.iter().any(|check| is_of_store(check)) {
         return facts;
     }
-    let mut lists = around(&resource.kind, namespace, name);
+    let mut lists = related_lists(&resource.kind, namespace, name);
     if resource.kind == "Ingress" {
         lists.extend(facts.subject().into_iter().flat_map(|ingress| certificates(ingress, namespace)));
     }
@@ -99,12 +99,12 @@ async fn elsewhere(api: &Api, resource: &Resource, name: &str, facts: &mut Facts
 
 /// The health checks that the API server reports as failing.
 pub(super) async fn failing_checks(api: &Api) -> Vec<String> {
-    api.page("/readyz?verbose").await.map(|page| failing(&page)).unwrap_or_default()
+    api.get_text("/readyz?verbose").await.map(|body| failing(&body)).unwrap_or_default()
 }
 
 /// `[-]etcd failed: reason withheld`.
-fn failing(page: &str) -> Vec<String> {
-    let failed = page.lines().filter_map(|line| line.strip_prefix("[-]")?.split_whitespace().next());
+fn failing(body: &str) -> Vec<String> {
+    let failed = body.lines().filter_map(|line| line.strip_prefix("[-]")?.split_whitespace().next());
     failed.map(str::to_owned).collect()
 }
 
@@ -118,10 +118,10 @@ enum End {
 async fn all(api: &Api, path: &str) -> (Vec<Object>, End) {
     let mut objects = Vec::new();
     let mut token = String::new();
-    let sign = if path.contains('?') { '&' } else { '?' };
+    let separator = if path.contains('?') { '&' } else { '?' };
     for _ in 0..PAGES {
         let more = if token.is_empty() { String::new() } else { format!("&continue={token}") };
-        let reply = match api.get(&format!("{path}{sign}limit={PAGE}{more}")).await {
+        let reply = match api.get(&format!("{path}{separator}limit={PAGE}{more}")).await {
             Ok(reply) => reply,
             Err(outcome) => return (objects, End::Failed(outcome)),
         };
@@ -154,7 +154,7 @@ fn certificates(ingress: &Object, namespace: &str) -> Vec<RelatedList> {
 }
 
 /// The lists that are relevant to an object of this kind.
-fn around(kind: &str, namespace: &str, name: &str) -> Vec<RelatedList> {
+fn related_lists(kind: &str, namespace: &str, name: &str) -> Vec<RelatedList> {
     let (namespace, name) = (escape(namespace), escape(name));
     let own = |kind, group: &str, plural: &str| RelatedList {
         kind,
@@ -264,14 +264,15 @@ mod tests {
 
     #[test]
     fn failing_checks_have_names() {
-        let page = "[+]ping ok\n[-]etcd failed: reason withheld\n[+]informer-sync ok\nreadyz check failed\n";
-        assert_eq!(failing(page), ["etcd"]);
+        let body = "[+]ping ok\n[-]etcd failed: reason withheld\n[+]informer-sync ok\nreadyz check failed\n";
+        assert_eq!(failing(body), ["etcd"]);
     }
 
     #[test]
-    fn every_question_is_asked_once_and_there_are_few() {
+    fn requests_are_few_and_never_repeated() {
         for kind in ["Pod", "Deployment", "Service", "Node", "PersistentVolumeClaim", "Job", "Ingress", "Widget"] {
-            let mut paths: Vec<String> = around(kind, "default", "x").into_iter().map(|list| list.path).collect();
+            let mut paths: Vec<String> =
+                related_lists(kind, "default", "x").into_iter().map(|list| list.path).collect();
             let count = paths.len();
             paths.sort();
             paths.dedup();

@@ -91,8 +91,8 @@ fn files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
 pub(crate) async fn explain_one(api: &Api, resources: &Resources, kind: &str, name: &str) -> anyhow::Result<Answer> {
     let resource = resources.called(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
     let namespace = if resource.namespaced { api.namespace.as_str() } else { "" };
-    fit("name", name)?;
-    fit("namespace", namespace)?;
+    check_path_segment("name", name)?;
+    check_path_segment("namespace", namespace)?;
     let facts = gather::facts(api, resource, namespace, name).await;
     Ok(changes::cite(api, resources, &facts, diagnose(&facts)).await)
 }
@@ -111,7 +111,7 @@ pub(crate) fn named(words: &[String]) -> anyhow::Result<(&str, &str)> {
 }
 
 /// Checks that a word is valid in a request path.
-pub(crate) fn fit(what: &str, word: &str) -> anyhow::Result<()> {
+pub(crate) fn check_path_segment(what: &str, word: &str) -> anyhow::Result<()> {
     match names::is_path_segment(word).as_slice() {
         [] => Ok(()),
         faults => bail!("invalid {what} {word:?}: it {}", faults.join(", and ")),
@@ -130,7 +130,7 @@ async fn closed(fault: Outcome, request: &str, api: Option<&Api>) -> Answer {
 }
 
 /// Whether the diagnosis reports a problem.
-fn is_wrong(answer: &Answer) -> bool {
+fn is_problem(answer: &Answer) -> bool {
     answer.component != Component::None
 }
 
@@ -150,9 +150,9 @@ mod tests {
 
     /// The client accepts neither a server without a scheme nor a two-line token.
     #[test]
-    fn what_the_client_cannot_take_is_answered() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("config");
+    fn client_side_errors_are_diagnosed() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("config");
         let text = "{clusters: [{name: c, cluster: {server: '127.0.0.1:1'}}], users: [{name: u, user: {}}], \
                     contexts: [{name: x, context: {cluster: c, user: u}}], current-context: x}";
         std::fs::write(&file, text).unwrap();
@@ -173,9 +173,9 @@ mod tests {
 
     #[test]
     fn what_would_lead_elsewhere_is_no_name() {
-        assert!(fit("name", "system:node a").is_ok());
+        assert!(check_path_segment("name", "system:node a").is_ok());
         for wrong in [".", "..", "../x", "a%2fb"] {
-            assert!(fit("name", wrong).is_err(), "{wrong}");
+            assert!(check_path_segment("name", wrong).is_err(), "{wrong}");
         }
     }
 }

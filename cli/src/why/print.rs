@@ -25,8 +25,8 @@ pub(super) fn text(answer: &Answer, now: Timestamp) -> String {
     // Writing to a String cannot fail.
     let _ = writeln!(text, "\n  {}", answer.sentence);
     for one in &answer.evidence {
-        let said: String = one.text.chars().take(LONG).collect();
-        let _ = write!(text, "\n  {:?} {}\n    {}\n", one.kind, one.reference, said.replace('\n', "\n    "));
+        let excerpt: String = one.text.chars().take(LONG).collect();
+        let _ = write!(text, "\n  {:?} {}\n    {}\n", one.kind, one.reference, excerpt.replace('\n', "\n    "));
     }
     if !answer.next.is_empty() {
         text.push_str("\nnext\n");

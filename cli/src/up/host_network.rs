@@ -41,7 +41,7 @@ pub(crate) fn release_host_network(state: &State) {
     }
 }
 
-/// Where node 1 lives, and whether Services are reachable from this machine.
+/// Describes where node 1 runs, and whether Services are reachable from this host.
 pub(crate) fn summary(instance: &Instance) -> String {
     match instance.nodes.get(&1) {
         None => "The cluster has no nodes, so Pods stay Pending.".to_owned(),
@@ -59,8 +59,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_says_whether_services_are_reachable() {
-        let said = |nodes: &[(u8, bool)]| {
+    fn the_summary_reports_whether_services_are_reachable() {
+        let text = |nodes: &[(u8, bool)]| {
             summary(&Instance {
                 version: 1,
                 id: "0a1b2c".to_owned(),
@@ -70,8 +70,8 @@ mod tests {
                 was_up: false,
             })
         };
-        assert!(said(&[]).contains("no node"));
-        assert!(said(&[(1, true), (2, false)]).contains("are reachable from here"));
-        assert!(said(&[(1, false)]).contains("not reachable") && said(&[(1, false)]).contains("trireme-0a1b2c-n1"));
+        assert!(text(&[]).contains("no node"));
+        assert!(text(&[(1, true), (2, false)]).contains("are reachable from here"));
+        assert!(text(&[(1, false)]).contains("not reachable") && text(&[(1, false)]).contains("trireme-0a1b2c-n1"));
     }
 }
