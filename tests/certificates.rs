@@ -42,13 +42,13 @@ impl User {
         })
     }
 
-    /// The kubectl flags that authenticate as this user. The files that they name are written into `folder`.
+    /// The kubectl flags that authenticate as this user. The files that they name are written into `directory`.
     ///
     /// # Errors
     /// The request has no certificate yet, in which case the error has its status, or the files cannot be written.
-    pub fn flags(&self, request: &Value, folder: &Path) -> anyhow::Result<String> {
+    pub fn flags(&self, request: &Value, directory: &Path) -> anyhow::Result<String> {
         let Some(certificate) = request["status"]["certificate"].as_str() else { bail!("{}", request["status"]) };
-        let (certificate_file, key_file) = (folder.join("user.crt"), folder.join("user.key"));
+        let (certificate_file, key_file) = (directory.join("user.crt"), directory.join("user.key"));
         fs::write(&certificate_file, STANDARD.decode(certificate)?)?;
         fs::write(&key_file, self.key.serialize_pem())?;
         Ok(format!("--client-certificate={} --client-key={}", certificate_file.display(), key_file.display()))

@@ -33,7 +33,7 @@ const OUTAGE: Duration = Duration::from_secs(300);
 
 /// The outcome of a write, as its writer saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Told {
+enum WriteOutcome {
     /// Acknowledged at this resourceVersion, with this counter.
     Done { version: u64, counter: u64 },
     /// Deleted. The response to a deletion does not include its revision.
@@ -53,7 +53,7 @@ struct Seen {
 /// Running writers and a watcher.
 pub struct History {
     stop: Arc<AtomicBool>,
-    told: Arc<Mutex<BTreeMap<String, Vec<Told>>>>,
+    outcomes: Arc<Mutex<BTreeMap<String, Vec<WriteOutcome>>>>,
     seen: Arc<Mutex<Vec<Seen>>>,
     runtime: tokio::runtime::Runtime,
     client: Client,
@@ -72,7 +72,7 @@ impl History {
         let client = runtime.block_on(client(kubeconfig))?;
         let mut history = Self {
             stop: Arc::default(),
-            told: Arc::default(),
+            outcomes: Arc::default(),
             seen: Arc::default(),
             runtime,
             client,
@@ -85,8 +85,8 @@ impl History {
         history.tasks.push(history.runtime.spawn(watch(api.clone(), start, stop, seen)));
         for writer in 0..writers {
             let (api, stop) = (api.clone(), history.stop.clone());
-            let told = history.told.clone();
-            history.tasks.push(history.runtime.spawn(write(api, format!("history-{writer}"), stop, told)));
+            let outcomes = history.outcomes.clone();
+            history.tasks.push(history.runtime.spawn(write(api, format!("history-{writer}"), stop, outcomes)));
         }
         Ok(history)
     }
@@ -94,7 +94,7 @@ impl History {
     /// How many writes were acknowledged so far.
     #[must_use]
     pub fn acknowledged(&self) -> usize {
-        self.told.lock().unwrap().values().flatten().filter(|t| **t != Told::Unknown).count()
+        self.outcomes.lock().unwrap().values().flatten().filter(|t| **t != WriteOutcome::Unknown).count()
     }
 
     /// Waits for twenty more acknowledged writes.
@@ -114,11 +114,13 @@ impl History {
     /// # Errors
     /// It does not within a minute.
     pub fn watched(&self) -> anyhow::Result<()> {
-        let version = |told: &Told| if let Told::Done { version, .. } = told { Some(*version) } else { None };
-        let newest = self.told.lock().unwrap().values().flatten().filter_map(version).max().unwrap_or_default();
+        let version = |outcomes: &WriteOutcome| {
+            if let WriteOutcome::Done { version, .. } = outcomes { Some(*version) } else { None }
+        };
+        let newest = self.outcomes.lock().unwrap().values().flatten().filter_map(version).max().unwrap_or_default();
         poll::until("the watcher sees what was acknowledged", LONG, || {
             let seen = self.seen.lock().unwrap().last().map_or(0, |s| s.version);
-            if seen < newest { bail!("it stands at {seen}, {newest} was acknowledged") } else { Ok(()) }
+            if seen < newest { bail!("the watcher is at {seen}, {newest} was acknowledged") } else { Ok(()) }
         })
     }
 
@@ -126,7 +128,7 @@ impl History {
     ///
     /// # Errors
     /// A write was lost or duplicated, or an event has no write.
-    pub fn judge(mut self) -> anyhow::Result<usize> {
+    pub fn verify(mut self) -> anyhow::Result<usize> {
         let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), NAMESPACE);
         self.stop.store(true, Ordering::Relaxed);
         let tasks = std::mem::take(&mut self.tasks);
@@ -153,31 +155,49 @@ impl History {
             .iter()
             .map(|c| (c.name_any(), counter(c)))
             .collect();
-        let told = self.told.lock().unwrap().clone();
+        let outcomes = self.outcomes.lock().unwrap().clone();
         let seen = self.seen.lock().unwrap().clone();
-        judge(&told, &seen, &present)?;
-        Ok(told.values().flatten().filter(|t| **t != Told::Unknown).count())
+        verify(&outcomes, &seen, &present)?;
+        Ok(outcomes.values().flatten().filter(|t| **t != WriteOutcome::Unknown).count())
+    }
+
+    /// The former name of [`Self::verify`].
+    ///
+    /// # Errors
+    /// As for [`Self::verify`].
+    #[deprecated(note = "renamed to `verify`")]
+    pub fn judge(self) -> anyhow::Result<usize> {
+        self.verify()
     }
 }
 
-fn judge(told: &BTreeMap<String, Vec<Told>>, seen: &[Seen], present: &BTreeMap<String, u64>) -> anyhow::Result<()> {
+fn verify(
+    outcomes: &BTreeMap<String, Vec<WriteOutcome>>,
+    seen: &[Seen],
+    present: &BTreeMap<String, u64>,
+) -> anyhow::Result<()> {
     if let Some([a, b]) = seen.array_windows::<2>().find(|[a, b]| a.version >= b.version) {
         bail!("seen twice or out of order: {a:?}, then {b:?}");
     }
-    for (name, told) in told {
+    for (name, outcomes) in outcomes {
         let seen = seen.iter().filter(|s| &s.name == name).map(|s| (s.version, s.counter)).collect();
-        judge_one(told, &seen, present.get(name).copied()).context(name.clone())?;
+        verify_object(outcomes, &seen, present.get(name).copied()).context(name.clone())?;
     }
     Ok(())
 }
 
 /// Checks one object's history: its writer's outcomes, its watch events and its final state.
-fn judge_one(told: &[Told], seen: &BTreeMap<u64, Option<u64>>, present: Option<u64>) -> anyhow::Result<()> {
-    let version = |told: &Told| if let Told::Done { version, .. } = told { Some(*version) } else { None };
+fn verify_object(
+    outcomes: &[WriteOutcome],
+    seen: &BTreeMap<u64, Option<u64>>,
+    present: Option<u64>,
+) -> anyhow::Result<()> {
+    let version =
+        |outcomes: &WriteOutcome| if let WriteOutcome::Done { version, .. } = outcomes { Some(*version) } else { None };
     let mut accounted = BTreeSet::new();
-    for (at, what) in told.iter().enumerate() {
-        match what {
-            Told::Done { version, counter } => {
+    for (at, outcome) in outcomes.iter().enumerate() {
+        match outcome {
+            WriteOutcome::Done { version, counter } => {
                 let Some(seen) = seen.get(version) else {
                     bail!("acknowledged at {version} and never seen by the watcher")
                 };
@@ -186,29 +206,29 @@ fn judge_one(told: &[Told], seen: &BTreeMap<u64, Option<u64>>, present: Option<u
                 }
                 accounted.insert(*version);
             }
-            Told::Deleted => {
+            WriteOutcome::Deleted => {
                 // The deletion happened between the nearest writes with known revisions.
-                let before = told[..at].iter().rev().find_map(version).unwrap_or_default();
-                let behind = told[at..].iter().find_map(version).unwrap_or(u64::MAX);
+                let before = outcomes[..at].iter().rev().find_map(version).unwrap_or_default();
+                let behind = outcomes[at..].iter().find_map(version).unwrap_or(u64::MAX);
                 let between = seen.range(before + 1..behind);
                 let Some((version, _)) = between.clone().find(|(v, c)| c.is_none() && !accounted.contains(*v)) else {
                     bail!("a deletion was acknowledged after {before} and before {behind}, and never seen");
                 };
                 accounted.insert(*version);
             }
-            Told::Unknown => {}
+            WriteOutcome::Unknown => {}
         }
     }
-    let unknown = told.iter().filter(|what| **what == Told::Unknown).count();
+    let unknown = outcomes.iter().filter(|outcome| **outcome == WriteOutcome::Unknown).count();
     let extra = seen.len() - accounted.len();
     if extra > unknown {
-        bail!("the watcher saw {extra} writes that nobody was told of, {unknown} could have been");
+        bail!("the watcher saw {extra} unacknowledged writes, but only {unknown} had an unknown outcome");
     }
-    match told.last() {
-        Some(Told::Done { counter, version }) if present != Some(*counter) => {
-            bail!("told {counter} at {version}, now {present:?}")
+    match outcomes.last() {
+        Some(WriteOutcome::Done { counter, version }) if present != Some(*counter) => {
+            bail!("acknowledged {counter} at {version}, now {present:?}")
         }
-        Some(Told::Deleted) if present.is_some() => bail!("told that it is deleted, now {present:?}"),
+        Some(WriteOutcome::Deleted) if present.is_some() => bail!("the deletion was acknowledged, now {present:?}"),
         _ => Ok(()),
     }
 }
@@ -225,14 +245,14 @@ async fn write(
     api: Api<ConfigMap>,
     name: String,
     stop: Arc<AtomicBool>,
-    told: Arc<Mutex<BTreeMap<String, Vec<Told>>>>,
+    outcomes: Arc<Mutex<BTreeMap<String, Vec<WriteOutcome>>>>,
 ) -> anyhow::Result<()> {
     let mut number = 0_u64;
-    let tell = |what: Told| told.lock().unwrap().entry(name.clone()).or_default().push(what);
+    let record = |result: WriteOutcome| outcomes.lock().unwrap().entry(name.clone()).or_default().push(result);
     loop {
         number += 1;
         // `Some(None)` means that the writer was stopped.
-        let current = poll::found("an answer to a read", OUTAGE, async || {
+        let current = poll::found("a response to a read", OUTAGE, async || {
             if stop.load(Ordering::Relaxed) {
                 return Some(None);
             }
@@ -242,17 +262,23 @@ async fn write(
         let Some(current) = current.await? else { return Ok(()) };
         let outcome = tokio::time::timeout(Duration::from_secs(8), one(&api, &name, current, number)).await;
         match outcome {
-            Ok(Ok(done)) => tell(done),
+            Ok(Ok(done)) => record(done),
             // Rejected, so nothing was written.
             Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {}
-            _ => tell(Told::Unknown),
+            _ => record(WriteOutcome::Unknown),
         }
     }
 }
 
-async fn one(api: &Api<ConfigMap>, name: &str, current: Option<ConfigMap>, number: u64) -> Result<Told, kube::Error> {
+async fn one(
+    api: &Api<ConfigMap>,
+    name: &str,
+    current: Option<ConfigMap>,
+    number: u64,
+) -> Result<WriteOutcome, kube::Error> {
     let data = BTreeMap::from([("counter".to_owned(), number.to_string())]);
-    let done = |object: &ConfigMap| Told::Done { version: version(object).unwrap_or_default(), counter: number };
+    let done =
+        |object: &ConfigMap| WriteOutcome::Done { version: version(object).unwrap_or_default(), counter: number };
     match current {
         None => {
             let object = ConfigMap { metadata: named(name), data: Some(data), ..ConfigMap::default() };
@@ -262,7 +288,7 @@ async fn one(api: &Api<ConfigMap>, name: &str, current: Option<ConfigMap>, numbe
             object.data = Some(data);
             api.replace(name, &PostParams::default(), &object).await.map(|o| done(&o))
         }
-        Some(_) => api.delete(name, &DeleteParams::default()).await.map(|_| Told::Deleted),
+        Some(_) => api.delete(name, &DeleteParams::default()).await.map(|_| WriteOutcome::Deleted),
     }
 }
 
@@ -325,41 +351,41 @@ mod tests {
         Seen { version, name: "a".into(), counter: Some(counter) }
     }
 
-    fn told(versions: &[u64]) -> BTreeMap<String, Vec<Told>> {
-        let told = versions.iter().map(|v| Told::Done { version: *v, counter: *v }).collect();
-        BTreeMap::from([("a".to_owned(), told)])
+    fn outcomes(versions: &[u64]) -> BTreeMap<String, Vec<WriteOutcome>> {
+        let outcomes = versions.iter().map(|v| WriteOutcome::Done { version: *v, counter: *v }).collect();
+        BTreeMap::from([("a".to_owned(), outcomes)])
     }
 
     #[test]
     fn a_clean_history_passes() {
         let present = BTreeMap::from([("a".to_owned(), 3)]);
-        judge(&told(&[2, 3]), &[seen(2, 2), seen(3, 3)], &present).unwrap();
+        verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(3, 3)], &present).unwrap();
     }
 
     #[test]
     fn a_gap_a_double_a_ghost_a_lie_and_a_loss_are_found() {
         let present = BTreeMap::from([("a".to_owned(), 3)]);
-        assert!(judge(&told(&[2, 3]), &[seen(3, 3)], &present).is_err(), "gap");
-        assert!(judge(&told(&[2, 3]), &[seen(2, 2), seen(2, 2), seen(3, 3)], &present).is_err(), "double");
-        assert!(judge(&told(&[3]), &[seen(2, 2), seen(3, 3)], &present).is_err(), "ghost");
-        assert!(judge(&told(&[2, 3]), &[seen(2, 2), seen(3, 2)], &present).is_err(), "lie");
-        assert!(judge(&told(&[2, 3]), &[seen(2, 2), seen(3, 3)], &BTreeMap::new()).is_err(), "loss");
+        assert!(verify(&outcomes(&[2, 3]), &[seen(3, 3)], &present).is_err(), "gap");
+        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(2, 2), seen(3, 3)], &present).is_err(), "double");
+        assert!(verify(&outcomes(&[3]), &[seen(2, 2), seen(3, 3)], &present).is_err(), "ghost");
+        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(3, 2)], &present).is_err(), "lie");
+        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(3, 3)], &BTreeMap::new()).is_err(), "loss");
     }
 
     #[test]
     fn a_deletion_that_is_lost_is_found() {
         let gone = |version| Seen { counter: None, ..seen(version, 0) };
-        let told = |what: &[Told]| BTreeMap::from([("a".to_owned(), what.to_vec())]);
-        let done = |version| Told::Done { version, counter: version };
-        let last = told(&[done(2), Told::Deleted]);
-        judge(&last, &[seen(2, 2), gone(3)], &BTreeMap::new()).unwrap();
-        assert!(judge(&last, &[seen(2, 2)], &BTreeMap::new()).is_err(), "never seen");
-        assert!(judge(&last, &[seen(2, 2), gone(3)], &BTreeMap::from([("a".to_owned(), 2)])).is_err(), "still there");
-        let between = told(&[done(2), Told::Deleted, done(5)]);
+        let outcomes = |outcome: &[WriteOutcome]| BTreeMap::from([("a".to_owned(), outcome.to_vec())]);
+        let done = |version| WriteOutcome::Done { version, counter: version };
+        let last = outcomes(&[done(2), WriteOutcome::Deleted]);
+        verify(&last, &[seen(2, 2), gone(3)], &BTreeMap::new()).unwrap();
+        assert!(verify(&last, &[seen(2, 2)], &BTreeMap::new()).is_err(), "never seen");
+        assert!(verify(&last, &[seen(2, 2), gone(3)], &BTreeMap::from([("a".to_owned(), 2)])).is_err(), "still there");
+        let between = outcomes(&[done(2), WriteOutcome::Deleted, done(5)]);
         let present = BTreeMap::from([("a".to_owned(), 5)]);
-        judge(&between, &[seen(2, 2), gone(3), seen(5, 5)], &present).unwrap();
-        assert!(judge(&between, &[seen(2, 2), seen(5, 5), gone(6)], &present).is_err(), "too late");
-        let twice = told(&[done(2), Told::Deleted, Told::Unknown, Told::Deleted]);
-        assert!(judge(&twice, &[seen(2, 2), gone(3)], &BTreeMap::new()).is_err(), "one of two");
+        verify(&between, &[seen(2, 2), gone(3), seen(5, 5)], &present).unwrap();
+        assert!(verify(&between, &[seen(2, 2), seen(5, 5), gone(6)], &present).is_err(), "too late");
+        let twice = outcomes(&[done(2), WriteOutcome::Deleted, WriteOutcome::Unknown, WriteOutcome::Deleted]);
+        assert!(verify(&twice, &[seen(2, 2), gone(3)], &BTreeMap::new()).is_err(), "one of two");
     }
 }

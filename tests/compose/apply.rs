@@ -13,9 +13,9 @@ use crate::{jaeger, stack::Stack};
 fn a_pod_finds_a_service_by_its_name() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.apply_web("named")?;
-    poll::until("an answer", Duration::from_secs(60), || {
-        let said = stack.kubectl("exec --namespace named deployment/web -- /echo get web/who")?.ok()?;
-        if said.contains("pod: web-") { Ok(()) } else { bail!("{said}") }
+    poll::until("a response", Duration::from_secs(60), || {
+        let output = stack.kubectl("exec --namespace named deployment/web -- /echo get web/who")?.ok()?;
+        if output.contains("pod: web-") { Ok(()) } else { bail!("{output}") }
     })?;
     stack.kubectl("delete namespace named --wait=false")?.ok().map(drop)
 }

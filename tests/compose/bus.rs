@@ -66,7 +66,7 @@ impl Scene {
 
     /// Publishes revisions up to this one. It never blocks, regardless of the server's state.
     fn apply(&self, upto: i64) {
-        let begun = Instant::now();
+        let started = Instant::now();
         for revision in self.head.load(Ordering::SeqCst) + 1..=upto {
             let message = BusMessage {
                 cluster_id: CLUSTER,
@@ -79,20 +79,20 @@ impl Scene {
             self.publisher.publish(message, None);
         }
         self.head.store(upto, Ordering::SeqCst);
-        assert!(begun.elapsed() < Duration::from_secs(1), "publishing took {:?}", begun.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(1), "publishing took {:?}", started.elapsed());
     }
 
     /// Waits for a head with this revision, after which the subscriber knows of all earlier ones.
-    async fn hears_of(&mut self, revision: i64) -> anyhow::Result<()> {
-        let heard =
+    async fn receives(&mut self, revision: i64) -> anyhow::Result<()> {
+        let received =
             async { while !matches!(self.subscriber.next().await, Hint::Head(head) if head.revision == revision) {} };
-        timeout(TIMEOUT, heard).await.with_context(|| format!("no head of {revision} in time"))
+        timeout(TIMEOUT, received).await.with_context(|| format!("no head of {revision} in time"))
     }
 
     /// Waits until the subscriber is notified that it may have missed something.
     async fn is_interrupted(&mut self) -> anyhow::Result<()> {
-        let told = async { while self.subscriber.next().await != Hint::Interrupted {} };
-        timeout(TIMEOUT, told).await.context("nobody said that something is missing")
+        let interrupted = async { while self.subscriber.next().await != Hint::Interrupted {} };
+        timeout(TIMEOUT, interrupted).await.context("the interruption was not reported")
     }
 }
 
@@ -100,14 +100,14 @@ impl Scene {
 async fn a_server_that_restarts_is_joined_again() -> anyhow::Result<()> {
     let mut scene = Scene::set().await?;
     scene.apply(10);
-    scene.hears_of(10).await?;
+    scene.receives(10).await?;
     scene.server.stop_with_timeout(Some(0)).await?;
     scene.is_interrupted().await?;
     scene.apply(20);
     scene.server.start().await?;
     poll::holds("connections again", || scene.publishing.connected() && scene.listening.connected()).await?;
     scene.apply(30);
-    scene.hears_of(30).await
+    scene.receives(30).await
 }
 
 /// The connection stays open but silent, so only the missing heads reveal the fault.
@@ -115,7 +115,7 @@ async fn a_server_that_restarts_is_joined_again() -> anyhow::Result<()> {
 async fn a_server_that_falls_silent_is_noticed() -> anyhow::Result<()> {
     let mut scene = Scene::set().await?;
     scene.apply(10);
-    scene.hears_of(10).await?;
+    scene.receives(10).await?;
     let mut sequence = Sequence::new(CLUSTER, "a", 10, Instant::now());
     scene.server.pause().await?;
     scene.apply(20);
@@ -130,7 +130,7 @@ async fn a_server_that_falls_silent_is_noticed() -> anyhow::Result<()> {
     timeout(Duration::from_secs(5), silent).await.context("the silence is not noticed")?;
     scene.server.unpause().await?;
     scene.apply(30);
-    scene.hears_of(30).await
+    scene.receives(30).await
 }
 
 /// The subscriber's client buffer overflows. It is notified, and neither the server nor other subscribers are blocked.
@@ -142,9 +142,9 @@ async fn a_reader_that_is_too_slow_is_told() -> anyhow::Result<()> {
     while revision < 40_000 {
         revision += 4_000;
         scene.apply(revision);
-        let heard = async { while !matches!(quick.next().await, Hint::Head(head) if head.revision == revision) {} };
-        timeout(TIMEOUT, heard).await.context("the quick reader is held up")?;
+        let received = async { while !matches!(quick.next().await, Hint::Head(head) if head.revision == revision) {} };
+        timeout(TIMEOUT, received).await.context("the quick reader is held up")?;
     }
     scene.is_interrupted().await?;
-    scene.hears_of(revision).await
+    scene.receives(revision).await
 }

@@ -13,9 +13,9 @@ fn workers_sign_what_is_approved_and_nobody_else_has_the_key() -> anyhow::Result
     let jane = User::new("jane", "team-a")?;
     stack.kubectl_with("apply -f -", &jane.request("jane", "client auth").to_string())?.ok()?;
     stack.kubectl("certificate approve jane")?.ok()?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let identity = poll::until("a certificate", TIMEOUT, || {
-        jane.flags(&stack.kubectl("get csr jane -o json")?.json()?, folder.path())
+        jane.flags(&stack.kubectl("get csr jane -o json")?.json()?, directory.path())
     })?;
     let who = stack.kubectl(&format!("{identity} auth whoami -o json"))?.json()?;
     assert_eq!(who["status"]["userInfo"]["username"], "jane", "{who}");

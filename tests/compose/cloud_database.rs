@@ -134,9 +134,9 @@ async fn check_every_revision(services: &Api<Service>, allocations: &AtomicUsize
             let name = service.name_any();
             let previous = addresses.remove(&name);
             let Some(current) = current else {
-                let is_leaving =
+                let is_terminating =
                     service.metadata.deletion_timestamp.is_some() || matches!(change, WatchEvent::Deleted(_));
-                ensure!(previous.is_none() || is_leaving, "{name} lost its address");
+                ensure!(previous.is_none() || is_terminating, "{name} lost its address");
                 continue;
             };
             ensure!(previous.as_ref().is_none_or(|previous| *previous == current), "{name} changed its address");

@@ -38,7 +38,7 @@ fn nothing_acknowledged_is_lost_whoever_dies() -> anyhow::Result<()> {
     docker(&["network", "connect", "--alias=store-2", "trireme_default", &member.id])?;
     is_back(member, "")?;
     history.more_writes()?;
-    let acknowledged = history.judge()?;
+    let acknowledged = history.verify()?;
     assert!(acknowledged > 300, "only {acknowledged} writes were acknowledged");
 
     stack.kubectl("scale deployment/web --namespace faults --replicas=3")?.ok()?;

@@ -12,10 +12,10 @@ const CREATION: &str = "POST /apis/apps/v1/namespaces/{namespace}/deployments";
 /// The spans of the newest trace that created a Deployment.
 pub(crate) fn newest() -> anyhow::Result<Vec<Span>> {
     let operation = CREATION.replace('/', "%2F").replace(' ', "+").replace('{', "%7B").replace('}', "%7D");
-    let answer = get(&format!("/api/traces?service=apiserver&operation={operation}&limit=20"))?;
-    let traces = answer["data"].as_array().context("no traces")?;
-    let begun = |trace: &Value| trace["spans"].as_array().and_then(|spans| spans.iter().filter_map(start).min());
-    spans(traces.iter().max_by_key(|trace| begun(trace)).context("no Deployment was created yet")?)
+    let response = get(&format!("/api/traces?service=apiserver&operation={operation}&limit=20"))?;
+    let traces = response["data"].as_array().context("no traces")?;
+    let started = |trace: &Value| trace["spans"].as_array().and_then(|spans| spans.iter().filter_map(start).min());
+    spans(traces.iter().max_by_key(|trace| started(trace)).context("no Deployment was created yet")?)
 }
 
 /// The spans of a trace.
@@ -42,14 +42,14 @@ fn read(span: &Value, services: &serde_json::Map<String, Value>) -> anyhow::Resu
     let tag = |tag: &Value| {
         (text(&tag["key"]), tag["value"].as_str().map_or_else(|| tag["value"].to_string(), str::to_owned))
     };
-    let begun = start(span).context("startTime")?;
+    let started = start(span).context("startTime")?;
     Ok(Span {
         service: text(&services[span["processID"].as_str().context("processID")?]["serviceName"]),
         name: text(&span["operationName"]),
         id: text(&span["spanID"]),
         parent: parent.map(|parent| text(&parent["spanID"])).unwrap_or_default(),
-        start: begun * 1000,
-        end: (begun + span["duration"].as_u64().unwrap_or_default()) * 1000,
+        start: started * 1000,
+        end: (started + span["duration"].as_u64().unwrap_or_default()) * 1000,
         attributes: tags.map(tag).collect::<BTreeMap<_, _>>(),
         trace,
     })
@@ -61,8 +61,8 @@ fn get(path: &str) -> anyhow::Result<Value> {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", 16686))?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("no answer")?;
-    serde_json::from_str(body).with_context(|| answer.lines().next().unwrap_or_default().to_owned())
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (_, body) = response.split_once("\r\n\r\n").context("no response")?;
+    serde_json::from_str(body).with_context(|| response.lines().next().unwrap_or_default().to_owned())
 }

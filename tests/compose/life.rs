@@ -30,11 +30,11 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     stack.apply_web("life")?;
     stack.kubectl_with("apply --namespace life -f -", include_str!("../fixtures/claim.yaml"))?.ok()?;
     uses_storage_and_metrics(&stack)?;
-    let look = |stack: &Stack| {
-        let what = ["nodes", "pods --namespace life", "services --all-namespaces", "deployments --all-namespaces"];
-        what.iter().map(|what| Ok(uids(&stack.items(what)?))).collect::<anyhow::Result<Vec<_>>>()
+    let snapshot = |stack: &Stack| {
+        let resources = ["nodes", "pods --namespace life", "services --all-namespaces", "deployments --all-namespaces"];
+        resources.iter().map(|resources| Ok(uids(&stack.items(resources)?))).collect::<anyhow::Result<Vec<_>>>()
     };
-    let before = look(&stack)?;
+    let before = snapshot(&stack)?;
     let traced = poll::until("an apply in Jaeger", TIMEOUT, jaeger::newest)?;
     stack.compose(&["down"])?;
     assert_eq!(stack.compose(&["ps", "--all", "--quiet"])?, "");
@@ -46,9 +46,9 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
 
     let stack = Stack::up()?;
     stack.rolled_out("life")?;
-    assert_eq!(look(&stack)?, before);
+    assert_eq!(snapshot(&stack)?, before);
     uses_storage_and_metrics(&stack)?;
-    let kept = jaeger::trace(&traced.first().context("no spans")?.trace)?;
-    assert!(kept.len() >= traced.len(), "of {} spans Jaeger kept {}", traced.len(), kept.len());
+    let retained = jaeger::trace(&traced.first().context("no spans")?.trace)?;
+    assert!(retained.len() >= traced.len(), "of {} spans Jaeger kept {}", traced.len(), retained.len());
     stack.kubectl("delete namespace life --wait=false")?.ok().map(drop)
 }

@@ -25,8 +25,8 @@ fn workers_and_nodes_scale() -> anyhow::Result<()> {
     // The API servers can reach Pods on every node, which webhooks require.
     for pod in &pods {
         let name = text(&pod["metadata"]["name"]);
-        let said = stack.kubectl(&format!("get --raw /api/v1/namespaces/scaled/pods/{name}/proxy/who"))?.ok()?;
-        assert!(said.contains(&format!("pod: {name}\n")), "{said}");
+        let output = stack.kubectl(&format!("get --raw /api/v1/namespaces/scaled/pods/{name}/proxy/who"))?.ok()?;
+        assert!(output.contains(&format!("pod: {name}\n")), "{output}");
     }
 
     stack.scale(1)?;
@@ -70,12 +70,12 @@ fn runtimes_agree(stack: &Stack) -> anyhow::Result<()> {
         }
         let pods = stack.items("pods --all-namespaces")?;
         let statuses = pods.iter().flat_map(|pod| pod["status"]["containerStatuses"].as_array().into_iter().flatten());
-        let told: BTreeSet<String> = statuses
+        let reported: BTreeSet<String> = statuses
             .filter(|status| status["state"]["running"].is_object())
             .map(|status| text(&status["containerID"]))
             .collect();
-        if told.is_empty() || told != running {
-            bail!("kubectl: {told:?}, crictl: {running:?}");
+        if reported.is_empty() || reported != running {
+            bail!("kubectl: {reported:?}, crictl: {running:?}");
         }
         Ok(())
     })

@@ -17,7 +17,7 @@ pub(crate) const NODES: usize = 3;
 
 /// The running stack.
 pub(crate) struct Stack {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 /// A container of the stack.
@@ -31,7 +31,7 @@ pub(crate) struct Container {
 impl Stack {
     /// A handle that starts nothing.
     pub(crate) fn new() -> anyhow::Result<Self> {
-        Ok(Self { folder: tempfile::tempdir()? })
+        Ok(Self { directory: tempfile::tempdir()? })
     }
 
     /// Runs `docker compose up` and waits until every service is healthy. Running containers are reused.
@@ -53,7 +53,7 @@ impl Stack {
 
     /// The path of the copied administrator's kubeconfig.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
-        self.folder.path().join("kubeconfig")
+        self.directory.path().join("kubeconfig")
     }
 
     /// Runs `docker compose ARGUMENTS` and returns its output.
@@ -70,7 +70,7 @@ impl Stack {
     /// Runs kubectl with this standard input.
     pub(crate) fn kubectl_with(&self, arguments: &str, input: &str) -> anyhow::Result<Output> {
         let words: Vec<&str> = arguments.split_whitespace().collect();
-        kubectl::run(kubectl::command(&self.kubeconfig(), self.folder.path(), &words), input)
+        kubectl::run(kubectl::command(&self.kubeconfig(), self.directory.path(), &words), input)
     }
 
     /// Applies the example in its own namespace, which may exist already in a retried test, and waits until its Pods

@@ -22,12 +22,12 @@ fn a_deployment_runs_and_its_service_answers_from_both_pods() -> anyhow::Result<
     let address = service["spec"]["clusterIP"].as_str().context("clusterIP")?;
     let wanted: BTreeSet<String> =
         pods.iter().filter_map(|p| p["metadata"]["name"].as_str().map(str::to_owned)).collect();
-    let mut answered = BTreeSet::new();
-    poll::until("both Pods answer", LONG, || {
+    let mut responders = BTreeSet::new();
+    poll::until("both Pods respond", LONG, || {
         let body = http_get(address, 80, "/who")?;
-        answered.extend(body.lines().next().and_then(|l| l.strip_prefix("pod: ")).map(str::to_owned));
-        if answered != wanted {
-            bail!("answered: {answered:?}, wanted: {wanted:?}");
+        responders.extend(body.lines().next().and_then(|l| l.strip_prefix("pod: ")).map(str::to_owned));
+        if responders != wanted {
+            bail!("answered: {responders:?}, wanted: {wanted:?}");
         }
         Ok(())
     })?;
@@ -49,8 +49,8 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     let before = cluster.kubectl("get deployment web -o json")?.json()?;
     cluster.stop()?;
     assert!(cluster.processes()?.is_empty());
-    let said = containers::logs(&cluster, 1)?;
-    assert_eq!(said.matches("told to stop").count(), 2, "each is given time to end: {said}");
+    let output = containers::logs(&cluster, 1)?;
+    assert_eq!(output.matches("received a stop signal").count(), 2, "each gets a grace period: {output}");
     cluster.start()?;
     let after = cluster.kubectl("get deployment web -o json")?.json()?;
     assert_eq!(before["metadata"]["uid"], after["metadata"]["uid"]);

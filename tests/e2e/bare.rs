@@ -4,7 +4,7 @@
 //! It downloads packages, builds everything for release, and takes about half an hour on two cores, so CI skips it. Run
 //! it with `cargo xtask e2e --run-ignored only bare`. `$TRIREME_BARE_TARGET` names a host directory to use as the
 //! clone's target directory, so that the next run compiles less.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "half an hour should say what it does")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a test that runs for half an hour reports its progress")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,10 +39,10 @@ fn two_commands_on_a_bare_machine() -> anyhow::Result<()> {
 }
 
 fn check(machine: &mut Machine) -> anyhow::Result<()> {
-    let said = machine.run("cd ~/trireme && cargo xtask up")?;
-    println!("{said}");
+    let output = machine.run("cd ~/trireme && cargo xtask up")?;
+    println!("{output}");
     // The commands that it prints for the user to run.
-    let export = |name: &str| said.lines().map(str::trim).find(|l| l.starts_with(&format!("export {name}=")));
+    let export = |name: &str| output.lines().map(str::trim).find(|l| l.starts_with(&format!("export {name}=")));
     let exports = [export("KUBECONFIG"), export("CONTAINERD_ADDRESS")];
     let exports: Vec<&str> = exports.into_iter().map(|e| e.context("no such line")).collect::<Result<_, _>>()?;
     machine.shell = exports.join("; ");
@@ -66,11 +66,12 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     }
 
     let address = machine.run("kubectl get service web -o jsonpath='{.spec.clusterIP}'")?;
-    let ask = format!("exec 3<>/dev/tcp/{address}/80 && printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3 && cat <&3");
-    poll::until("an answer from both Pods", Duration::from_secs(30), || {
-        let answers: String = (0..16).map(|_| machine.run(&ask)).collect::<anyhow::Result<_>>()?;
-        let silent = pods.iter().filter_map(|p| p["metadata"]["name"].as_str()).find(|name| !answers.contains(*name));
-        silent.map_or(Ok(()), |name| bail!("{name} did not answer: {answers}"))
+    let request = format!("exec 3<>/dev/tcp/{address}/80 && printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3 && cat <&3");
+    poll::until("a response from both Pods", Duration::from_secs(30), || {
+        let responses: String = (0..16).map(|_| machine.run(&request)).collect::<anyhow::Result<_>>()?;
+        let missing =
+            pods.iter().filter_map(|p| p["metadata"]["name"].as_str()).find(|name| !responses.contains(*name));
+        missing.map_or(Ok(()), |name| bail!("{name} did not respond: {responses}"))
     })?;
 
     println!("{}", machine.run("cd ~/trireme && cargo xtask up")?);
@@ -119,8 +120,10 @@ impl Machine {
         let sysroot = PathBuf::from(host(Command::new("rustc").args(["--print", "sysroot"]))?.trim());
         fs::create_dir_all(path.join("opt/rust"))?;
 
-        let target = std::env::var("TRIREME_BARE_TARGET").ok().map(|folder| {
-            format!("mkdir -p {folder} $root/root/trireme/target; mount --bind {folder} $root/root/trireme/target;")
+        let target = std::env::var("TRIREME_BARE_TARGET").ok().map(|directory| {
+            format!(
+                "mkdir -p {directory} $root/root/trireme/target; mount --bind {directory} $root/root/trireme/target;"
+            )
         });
 
         network()?;

@@ -32,16 +32,16 @@ fn only_members_publish_and_only_api_servers_hear() -> anyhow::Result<()> {
     let port = cluster.port("nats")?;
     let pki = cluster.state().join("pki");
 
-    let plain = said(&mut connect(port)?.1, FORGERY);
+    let plain = output(&mut connect(port)?.1, FORGERY);
     assert!(!plain.contains("PONG"), "without TLS: {plain}");
-    let unknown = said(&mut secured(port, &pki, None)?, FORGERY);
+    let unknown = output(&mut secured(port, &pki, None)?, FORGERY);
     assert!(!unknown.contains("PONG"), "without a certificate: {unknown}");
-    let operator = said(&mut secured(port, &pki, Some("operator"))?, FORGERY);
-    assert!(!operator.contains("PONG"), "of the store's authority, but nobody here: {operator}");
-    let apiserver = said(&mut secured(port, &pki, Some("apiserver-store-client"))?, FORGERY);
+    let operator = output(&mut secured(port, &pki, Some("operator"))?, FORGERY);
+    assert!(!operator.contains("PONG"), "signed by the store CA, but not a bus user: {operator}");
+    let apiserver = output(&mut secured(port, &pki, Some("apiserver-store-client"))?, FORGERY);
     assert!(apiserver.contains("Permissions Violation for Publish"), "an API server: {apiserver}");
     let listen = "SUB watch.> 1\r\nPING\r\n";
-    let member = said(&mut secured(port, &pki, Some("store-store-1"))?, listen);
+    let member = output(&mut secured(port, &pki, Some("store-store-1"))?, listen);
     assert!(member.contains("Permissions Violation for Subscription"), "a member: {member}");
     Ok(())
 }
@@ -74,18 +74,18 @@ fn secured(port: u16, pki: &Path, name: Option<&str>) -> anyhow::Result<StreamOw
 }
 
 /// The server's output until it goes silent or closes the connection.
-fn said(stream: &mut (impl std::io::Read + std::io::Write), lines: &str) -> String {
+fn output(stream: &mut (impl std::io::Read + std::io::Write), lines: &str) -> String {
     let hello = "CONNECT {\"verbose\":false,\"pedantic\":false,\"tls_required\":true}\r\n";
     // The server may close a rejected client's connection before everything is sent.
     let _sent = stream.write_all(format!("{hello}{lines}").as_bytes()).and_then(|()| stream.flush());
-    let (mut answer, mut line) = (String::new(), String::new());
+    let (mut response, mut line) = (String::new(), String::new());
     let mut reader = BufReader::new(stream);
     while reader.read_line(&mut line).is_ok_and(|read| read > 0) {
-        answer.push_str(&line);
+        response.push_str(&line);
         if line.starts_with("PONG") {
             break;
         }
         line.clear();
     }
-    answer
+    response
 }

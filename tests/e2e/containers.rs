@@ -47,15 +47,15 @@ pub(crate) fn kill_process(cluster: &Cluster, node: u8, id: &str) -> anyhow::Res
 
 /// The retained logs of all containers on a node.
 pub(crate) fn logs(cluster: &Cluster, node: u8) -> anyhow::Result<String> {
-    let mut folders = vec![cluster.state().join(format!("nodes/{node}/pod-logs"))];
-    let mut said = String::new();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
+    let mut directories = vec![cluster.state().join(format!("nodes/{node}/pod-logs"))];
+    let mut output = String::new();
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(&directory).with_context(|| directory.display().to_string())? {
             let path = entry?.path();
-            if path.is_dir() { folders.push(path) } else { said += &std::fs::read_to_string(&path)? }
+            if path.is_dir() { directories.push(path) } else { output += &std::fs::read_to_string(&path)? }
         }
     }
-    Ok(said)
+    Ok(output)
 }
 
 fn pid(cluster: &Cluster, node: u8, id: &str) -> anyhow::Result<Option<i32>> {

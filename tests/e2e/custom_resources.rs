@@ -43,8 +43,8 @@ fn a_defined_kind_is_applied_shown_scaled_and_goes_with_its_definition() -> anyh
     cluster.kubectl("scale ct mine --replicas=3")?.ok()?;
     assert_eq!(cluster.kubectl("get ct mine -o jsonpath={.spec.replicas}")?.ok()?, "3");
 
-    let refused = cluster.apply(&OBJECT.replace("replicas: 2", "replicas: 0")).unwrap_err().to_string();
-    assert!(refused.contains("spec.replicas in body should be greater than or equal to 1"), "{refused}");
+    let rejected = cluster.apply(&OBJECT.replace("replicas: 2", "replicas: 0")).unwrap_err().to_string();
+    assert!(rejected.contains("spec.replicas in body should be greater than or equal to 1"), "{rejected}");
 
     cluster.kubectl("delete crd crontabs.stable.example.com --timeout=30s")?.ok()?;
     assert!(cluster.kubectl("get ct")?.ok().is_err());

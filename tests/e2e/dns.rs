@@ -52,29 +52,29 @@ fn pods_resolve_names_also_while_the_api_server_is_away() -> anyhow::Result<()> 
             poll::until(&format!("{name} is resolved {when}"), LONG, || {
                 // Not `kubectl exec`, which needs the API server.
                 let exec = ["tasks", "exec", "--exec-id", "resolve", &container, "/echo", "resolve", name];
-                let said = containers::ctr(&cluster, 1, &exec)?;
-                ensure!(said.lines().eq(wanted.iter().map(String::as_str)), "{said:?}, not {wanted:?}");
+                let output = containers::ctr(&cluster, 1, &exec)?;
+                ensure!(output.lines().eq(wanted.iter().map(String::as_str)), "{output:?}, not {wanted:?}");
                 Ok(())
             })?;
         }
-        poll::until(&format!("the port is told {when}"), LONG, || {
-            let told = ask(&server, "_http._tcp.web.default.svc.cluster.local", SRV)?;
+        poll::until(&format!("the SRV record has the port {when}"), LONG, || {
+            let srv = query(&server, "_http._tcp.web.default.svc.cluster.local", SRV)?;
             // The port and target, which follow the priority and weight.
             let wanted = [&80_u16.to_be_bytes()[..], &wire("web.default.svc.cluster.local")].concat();
-            ensure!(told.windows(wanted.len()).any(|part| part == wanted), "{}", String::from_utf8_lossy(&told));
+            ensure!(srv.windows(wanted.len()).any(|part| part == wanted), "{}", String::from_utf8_lossy(&srv));
             Ok(())
         })
     };
     check("at first")?;
-    how_far(&cluster, service["metadata"]["resourceVersion"].as_str().context("resourceVersion")?.parse()?)?;
+    wait_for_revision(&cluster, service["metadata"]["resourceVersion"].as_str().context("resourceVersion")?.parse()?)?;
     cluster.kill("apiserver")?;
     check("without an API server")
 }
 
 /// Waits until the proxy and DNS report that they have applied the revision.
-fn how_far(cluster: &Cluster, revision: i64) -> anyhow::Result<()> {
+fn wait_for_revision(cluster: &Cluster, revision: i64) -> anyhow::Result<()> {
     for (role, name) in [("proxy", "trireme-proxy-node-1"), ("dns", "trireme-dns-host")] {
-        poll::until(&format!("{role} says that it has revision {revision}"), LONG, || {
+        poll::until(&format!("{role} reports revision {revision}"), LONG, || {
             let leases = items(cluster, &format!("get leases -n kube-system -l trireme.dev/lease={role} -o json"))?;
             let [lease] = leases.as_slice() else { bail!("{} leases", leases.len()) };
             ensure!(lease["metadata"]["name"] == name, "{}", lease["metadata"]["name"]);
@@ -97,7 +97,7 @@ fn wire(name: &str) -> Vec<u8> {
 }
 
 /// Queries the cluster's DNS server and returns the raw response.
-fn ask(server: &str, name: &str, kind: u16) -> anyhow::Result<Vec<u8>> {
+fn query(server: &str, name: &str, kind: u16) -> anyhow::Result<Vec<u8>> {
     // An id, recursion desired, one question; its type and the class IN.
     let head = [0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     let question = [&head[..], &wire(name), &kind.to_be_bytes(), &[0, 1]].concat();
@@ -105,10 +105,10 @@ fn ask(server: &str, name: &str, kind: u16) -> anyhow::Result<Vec<u8>> {
     socket.set_read_timeout(Some(Duration::from_secs(2)))?;
     socket.connect(server)?;
     socket.send(&question)?;
-    let mut answer = vec![0; 1500];
-    let length = socket.recv(&mut answer)?;
-    answer.truncate(length);
-    Ok(answer)
+    let mut response = vec![0; 1500];
+    let length = socket.recv(&mut response)?;
+    response.truncate(length);
+    Ok(response)
 }
 
 /// A resolver on loopback that knows one name.

@@ -23,7 +23,7 @@ fn killing_services_loses_and_doubles_nothing() -> anyhow::Result<()> {
     }
     cluster.start()?;
     history.more_writes()?;
-    let acknowledged = history.judge()?;
+    let acknowledged = history.verify()?;
     assert!(acknowledged > 100, "only {acknowledged} writes were acknowledged");
     cluster.kubectl("scale deployment web --replicas=3")?.ok()?;
     ready_pods(&cluster, "app=web", 3).map(|_| ())
@@ -45,5 +45,5 @@ fn the_bus_may_go_away() -> anyhow::Result<()> {
         history.more_writes()?;
         history.watched()?;
     }
-    history.judge().map(|_| ())
+    history.verify().map(|_| ())
 }

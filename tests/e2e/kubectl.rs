@@ -26,15 +26,15 @@ const COMPONENTS: &str =
 
 #[test]
 fn sessions_read_as_on_kubernetes() -> anyhow::Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/sessions");
-    let mut files: Vec<_> = std::fs::read_dir(&folder)?.filter_map(|e| e.ok().map(|e| e.path())).collect();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/sessions");
+    let mut files: Vec<_> = std::fs::read_dir(&directory)?.filter_map(|e| e.ok().map(|e| e.path())).collect();
     files.retain(|f| f.extension().is_some_and(|e| e == "session"));
     files.sort();
-    anyhow::ensure!(!files.is_empty(), "no sessions in {}", folder.display());
+    anyhow::ensure!(!files.is_empty(), "no sessions in {}", directory.display());
     if let Some(kubeconfig) = std::env::var_os("TRIREME_RECORD") {
         for file in files {
             let session = std::fs::read_to_string(&file)?;
-            std::fs::write(&file, run(Path::new(&kubeconfig), &folder, &session, Mode::Record)?)?;
+            std::fs::write(&file, run(Path::new(&kubeconfig), &directory, &session, Mode::Record)?)?;
         }
         return Ok(());
     }
@@ -42,7 +42,7 @@ fn sessions_read_as_on_kubernetes() -> anyhow::Result<()> {
     let mut differences = String::new();
     for file in files {
         let session = std::fs::read_to_string(&file)?;
-        let got = run(&cluster.kubeconfig(), &folder, &session, Mode::Replay)?;
+        let got = run(&cluster.kubeconfig(), &directory, &session, Mode::Replay)?;
         for (wanted, got) in blocks(&session).zip(blocks(&got)) {
             if wanted != got {
                 writeln!(differences, "{}\n--- Kubernetes\n{wanted}+++ here\n{got}", file.display())?;
@@ -78,7 +78,7 @@ fn blocks(session: &str) -> impl Iterator<Item = String> {
 }
 
 /// Runs a session and returns it with the current output.
-fn run(kubeconfig: &Path, folder: &Path, session: &str, mode: Mode) -> anyhow::Result<String> {
+fn run(kubeconfig: &Path, directory: &Path, session: &str, mode: Mode) -> anyhow::Result<String> {
     let mut out: String = session.lines().take_while(|l| l.starts_with('#')).fold(String::new(), |s, l| s + l + "\n");
     let normal = Normal::new()?;
     for block in blocks(session) {
@@ -86,7 +86,7 @@ fn run(kubeconfig: &Path, folder: &Path, session: &str, mode: Mode) -> anyhow::R
         let mut line = lines.next().context("an empty block")?;
         let mut input = String::new();
         if let Some(file) = line.strip_prefix("< ") {
-            input = std::fs::read_to_string(folder.join(file)).with_context(|| file.to_owned())?;
+            input = std::fs::read_to_string(directory.join(file)).with_context(|| file.to_owned())?;
             writeln!(out, "{line}")?;
             line = lines.next().context("no command after <")?;
         }

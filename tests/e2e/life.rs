@@ -119,7 +119,7 @@ fn a_node_goes_on_without_its_control_plane() -> anyhow::Result<()> {
     let id = containers::id(&pods[0])?;
     let before = containers::ctr(&cluster, 1, &["tasks", "ls", "-q"])?.lines().count();
     containers::kill_process(&cluster, 1, &id)?;
-    poll::until("the container runs anew", LONG, || {
+    poll::until("the container is restarted", LONG, || {
         let now = containers::ctr(&cluster, 1, &["tasks", "ls"])?;
         let running = now.lines().filter(|l| l.contains("RUNNING")).count();
         if containers::runs(&cluster, 1, &id)? || running != before {
@@ -128,11 +128,11 @@ fn a_node_goes_on_without_its_control_plane() -> anyhow::Result<()> {
         Ok(())
     })?;
     let minute = Duration::from_secs(60);
-    poll::until("a minute of answers", minute * 2, || {
-        let answer = crate::support::http_get(&address, 80, "/")
+    poll::until("a minute of responses", minute * 2, || {
+        let response = crate::support::http_get(&address, 80, "/")
             .or_else(|_| crate::support::http_get(&address, 80, "/"))
-            .expect("the Service answers without a control plane");
-        assert!(answer.starts_with("pod: web-"), "{answer}");
+            .expect("the Service responds without a control plane");
+        assert!(response.starts_with("pod: web-"), "{response}");
         if down.elapsed() < minute {
             bail!("not yet");
         }

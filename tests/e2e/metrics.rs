@@ -57,8 +57,8 @@ fn only_the_front_proxy_may_connect(cluster: &Cluster) -> anyhow::Result<()> {
         &format!("--client-certificate={}.crt", certificate.display()),
         &format!("--client-key={}.key", certificate.display()),
     ];
-    let refused = cluster.kubectl_with(&arguments, "")?;
-    assert!(refused.stderr.contains("(Unauthorized)"), "{refused:?}");
+    let rejected = cluster.kubectl_with(&arguments, "")?;
+    assert!(rejected.stderr.contains("(Unauthorized)"), "{rejected:?}");
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use crate::support::{Ending, LONG, ready_pods};
 const POLICY: &str = include_str!("../../examples/network-policy/web.yaml");
 const SERVICE: &str = "web/";
 /// A request that has no response after this long counts as blocked.
-const SILENCE: Duration = Duration::from_secs(2);
+const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
 #[test]
 fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
@@ -34,11 +34,11 @@ fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
     let answer = poll::until("why blames the policy", LONG, || why(&cluster, "BlockedByNetworkPolicy"))?;
     ensure!(answer.contains("NetworkPolicy default/web"), "{answer}");
     poll::until("the isolated Pod resolves names", LONG, || cluster.kubectl("exec web -- /echo resolve web")?.ok())?;
-    ensure!(!reaches(&cluster, "far", SERVICE, SILENCE)?, "the policy does not apply across nodes");
+    ensure!(!reaches(&cluster, "far", SERVICE, BLOCKED_AFTER)?, "the policy does not apply across nodes");
 
     cluster.kubectl("label pod far access=web")?.ok()?;
     wait_until_reached(&cluster, "far", SERVICE)?;
-    ensure!(!reaches(&cluster, "near", SERVICE, SILENCE)?, "the policy does not apply within a node");
+    ensure!(!reaches(&cluster, "near", SERVICE, BLOCKED_AFTER)?, "the policy does not apply within a node");
     let answer = poll::until("why finds no fault", LONG, || why(&cluster, "Healthy"))?;
     ensure!(answer.contains("those from near are blocked by NetworkPolicy default/web"), "{answer}");
 

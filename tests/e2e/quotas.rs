@@ -36,16 +36,16 @@ fn a_quota_counts_what_it_names_and_holds_whoever_makes_pods() -> anyhow::Result
 
     cluster.apply(OBJECT)?;
     uses(&cluster, json!({CRON_TABS: "1", "pods": "0", "requests.cpu": "0"}))?;
-    let refused = cluster.apply(&OBJECT.replace("name: mine", "name: other")).unwrap_err().to_string();
+    let rejected = cluster.apply(&OBJECT.replace("name: mine", "name: other")).unwrap_err().to_string();
     let why = format!("exceeded quota: small, requested: {CRON_TABS}=1, used: {CRON_TABS}=1, limited: {CRON_TABS}=1");
-    assert!(refused.contains(&why), "{refused}");
+    assert!(rejected.contains(&why), "{rejected}");
     cluster.kubectl("delete ct mine")?.ok()?;
     uses(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))?;
 
     cluster.apply(WEB)?;
     uses(&cluster, json!({CRON_TABS: "0", "pods": "2", "requests.cpu": "200m"}))?;
     let fails = |expected: &str| {
-        poll::until("what the controller says of it", LONG, || {
+        poll::until("the status reported by the controller", LONG, || {
             let web = cluster.kubectl("get rc web -o json")?.json()?;
             if web["status"]["replicas"] != 2 || condition(&web, "ReplicaFailure") != expected {
                 bail!("{}", web["status"]);

@@ -59,8 +59,8 @@ fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
     }
     workers.thaw()?;
     // Both API servers reject any write that the paused workers still had pending.
-    for door in workers.doors() {
-        runtime.block_on(refused(&cluster, door, workers.stale()))?;
+    for endpoint in workers.endpoints() {
+        runtime.block_on(assert_fenced(&cluster, endpoint, workers.stale()))?;
     }
     poll::until("the workers share the shards evenly", LONG, || workers.even())?;
     stop.store(true, Ordering::Relaxed);
@@ -68,17 +68,17 @@ fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
     // Mutual exclusion is not enough: every key must also be reconciled.
     poll::until("each Deployment gets where it was sent last", LONG, || runtime.block_on(arrived(&client)))?;
     let history = runtime.block_on(record.end())?;
-    let judged = judge::judge(&history, &workers.lives(), CLAIM)?;
-    ensure!(judged.fenced > 500, "{judged:?}");
-    ensure!(judged.moves > 100, "{judged:?}");
+    let summary = judge::verify(&history, &workers.uptimes(), CLAIM)?;
+    ensure!(summary.fenced > 500, "{summary:?}");
+    ensure!(summary.moves > 100, "{summary:?}");
     ensure!(patched.load(Ordering::Relaxed) > 50, "the Deployments hardly rolled");
     Ok(())
 }
 
 /// Writes as a worker that has not noticed the loss of its shard leases.
-async fn refused(cluster: &Cluster, door: &str, stale: &[Fence]) -> anyhow::Result<()> {
+async fn assert_fenced(cluster: &Cluster, endpoint: &str, stale: &[Fence]) -> anyhow::Result<()> {
     let kubeconfig = cluster.state().join("pki/controllers.kubeconfig");
-    let config = trireme_client::Config::from_kubeconfig(&kubeconfig, Some(door.to_owned()))?;
+    let config = trireme_client::Config::from_kubeconfig(&kubeconfig, Some(endpoint.to_owned()))?;
     let leases = trireme_client::Client::new(config)?.namespaced::<Lease>("kube-system");
     let lease = serde_json::from_value(json!({"metadata": {"name": "stale"}}))?;
     ensure!(!stale.is_empty(), "no worker that was stopped had a shard");
@@ -120,9 +120,9 @@ async fn arrived(client: &Client) -> anyhow::Result<()> {
     ensure!(deployments.items.len() == NAMESPACES, "{} Deployments", deployments.items.len());
     for deployment in deployments {
         let status = deployment.status.unwrap_or_default();
-        let is_there = status.observed_generation == deployment.metadata.generation
+        let is_rolled_out = status.observed_generation == deployment.metadata.generation
             && [status.replicas, status.updated_replicas] == [i32::try_from(judge::REPLICAS).ok(); 2];
-        ensure!(is_there, "{:?}: {status:?}", deployment.metadata.namespace);
+        ensure!(is_rolled_out, "{:?}: {status:?}", deployment.metadata.namespace);
     }
     Ok(())
 }

@@ -20,14 +20,18 @@ fn a_dead_leader_is_replaced_within_three_seconds_and_loses_nothing() -> anyhow:
         poll::until("load", LONG, || if history.acknowledged() < before + 50 { bail!("not yet") } else { Ok(()) })?;
         let leader = leader(&cluster, 3)?;
         cluster.kill(&format!("store-{leader}"))?;
-        let told = history.acknowledged();
+        let acknowledged = history.acknowledged();
         // In-flight writes may be acknowledged immediately. Only a write that began after the kill counts.
         poll::until("writes resume", Duration::from_secs(3), || {
-            if history.acknowledged() < told + 10 { bail!("{} since", history.acknowledged() - told) } else { Ok(()) }
+            if history.acknowledged() < acknowledged + 10 {
+                bail!("{} since", history.acknowledged() - acknowledged)
+            } else {
+                Ok(())
+            }
         })?;
         cluster.start()?;
     }
-    history.judge().map(|_| ())
+    history.verify().map(|_| ())
 }
 
 #[test]
@@ -39,9 +43,9 @@ fn without_a_quorum_writes_are_refused_and_pods_run() -> anyhow::Result<()> {
     cluster.kill("store-3")?;
     let manifest = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"late"}}"#;
     let path = "/api/v1/namespaces/default/configmaps?timeout=5s";
-    let refused = cluster.kubectl_with(&["create", "--raw", path, "-f", "-"], manifest)?;
-    assert_ne!(refused.code, 0);
-    assert!(refused.stderr.contains("Timeout"), "{}", refused.stderr);
+    let rejected = cluster.kubectl_with(&["create", "--raw", path, "-f", "-"], manifest)?;
+    assert_ne!(rejected.code, 0);
+    assert!(rejected.stderr.contains("Timeout"), "{}", rejected.stderr);
     let read = cluster.kubectl_with(&["get", "--raw", "/api/v1/namespaces/default/pods?resourceVersion=0"], "")?;
     let list = read.json()?;
     assert_eq!(list["items"].as_array().map(Vec::len), Some(2));
@@ -68,7 +72,7 @@ fn two_of_five_may_die() -> anyhow::Result<()> {
         let since = history.acknowledged() - before;
         if since < 100 { bail!("{since} since") } else { Ok(()) }
     })?;
-    history.judge().map(|_| ())
+    history.verify().map(|_| ())
 }
 
 /// The number of the member whose metrics report it as the leader.

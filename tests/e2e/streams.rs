@@ -81,9 +81,9 @@ fn clients_that_speak_spdy_are_served() -> anyhow::Result<()> {
     let address = pods[0]["status"]["podIP"].as_str().context("podIP")?;
 
     // This proves that it uses SPDY, since WebSocket requests do not have this header.
-    let told = kubectl::run(older(&cluster, &["exec", "-v=7", name, "--", "/echo", "say", "hello"]), "")?;
-    ensure!(told.stderr.contains("X-Stream-Protocol-Version"), "{}", told.stderr);
-    assert_eq!(told.ok()?, "hello\n");
+    let result = kubectl::run(older(&cluster, &["exec", "-v=7", name, "--", "/echo", "say", "hello"]), "")?;
+    ensure!(result.stderr.contains("X-Stream-Protocol-Version"), "{}", result.stderr);
+    assert_eq!(result.ok()?, "hello\n");
 
     // Both directions at once. The command exits at the end of its input.
     let input = "0123456789".repeat(MUCH / 10);
@@ -107,20 +107,20 @@ fn clients_that_speak_spdy_are_served() -> anyhow::Result<()> {
     ensure!(missing.code == 1 && missing.stderr.starts_with(why), "{missing:?}");
 
     let (_attached, lines) = Running::start(older(&cluster, &["attach", name]))?;
-    poll::until("what the container says", LONG, || {
+    poll::until("the container's output", LONG, || {
         http_get(address, 8080, "/attached")?;
-        let said = lines.try_iter().find(|line| line == "GET /attached 200");
-        said.context("nothing yet").map(drop)
+        let output = lines.try_iter().find(|line| line == "GET /attached 200");
+        output.context("nothing yet").map(drop)
     })?;
 
     let (_forwards, lines) = Running::start(older(&cluster, &["port-forward", name, ":8080"]))?;
-    let first = lines.recv_timeout(LONG).context("port-forward says nothing")?;
+    let first = lines.recv_timeout(LONG).context("port-forward printed nothing")?;
     let port = first.strip_prefix("Forwarding from 127.0.0.1:").and_then(|rest| rest.split(' ').next());
     let port = port.with_context(|| first.clone())?.parse()?;
     // Each is a pair of streams on the same connection.
     for path in ["/one", "/two", "/three"] {
-        let answer = http_get("127.0.0.1", port, path)?;
-        ensure!(answer.contains(&format!("GET {path}\n")), "{answer}");
+        let response = http_get("127.0.0.1", port, path)?;
+        ensure!(response.contains(&format!("GET {path}\n")), "{response}");
     }
     Ok(())
 }

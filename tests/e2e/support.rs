@@ -56,9 +56,9 @@ pub(crate) fn http_get(address: &str, port: u16, path: &str) -> anyhow::Result<S
     let mut stream = std::net::TcpStream::connect_timeout(&target, Duration::from_secs(2))?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").context("no response")?;
     if !head.contains(" 200 ") {
         bail!("{}", head.lines().next().unwrap_or_default());
     }

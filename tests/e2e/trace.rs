@@ -27,11 +27,11 @@ fn an_apply_is_one_trace() -> anyhow::Result<()> {
 #[test]
 fn a_hop_that_loses_the_cause_is_noticed() -> anyhow::Result<()> {
     for (hop, words) in HOPS {
-        let Err(said) = whole(&applied(&[("TRIREME_TRACE_CUT", hop)])?.spans()) else {
+        let Err(error) = whole(&applied(&[("TRIREME_TRACE_CUT", hop)])?.spans()) else {
             bail!("with {hop} cut the trace is still whole");
         };
-        println!("with {hop} cut: {said:#}");
-        assert!(format!("{said:#}").contains(words), "with {hop} cut: {said:#}");
+        println!("with {hop} cut: {error:#}");
+        assert!(format!("{error:#}").contains(words), "with {hop} cut: {error:#}");
     }
     Ok(())
 }
@@ -53,6 +53,6 @@ pub(crate) fn follow_up(cluster: &Cluster) -> anyhow::Result<()> {
     ready_pods(cluster, "app=web", 2)?;
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = service["spec"]["clusterIP"].as_str().context("clusterIP")?;
-    poll::until("the Service answers", LONG, || http_get(address, 80, "/"))?;
+    poll::until("the Service responds", LONG, || http_get(address, 80, "/"))?;
     cluster.stop()
 }

@@ -1,4 +1,4 @@
-//! The server: one thread a request, one line of log each but for probes.
+//! The server: one thread per request, and one log line for each request except probes.
 
 use std::{
     fmt::Write as _,
@@ -18,13 +18,13 @@ use signal_hook::{
 };
 use tiny_http::{Header, Request, Response, Server};
 
-/// How long requests under way may take to end after SIGTERM.
+/// How long in-flight requests may take to complete after SIGTERM.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// Serves until SIGTERM (exit code 0) or until told to exit (that code).
+/// Serves until SIGTERM or a request to `/exit`, and returns the exit code.
 pub(crate) fn serve() -> io::Result<u8> {
     if let Some(code) = number("ECHO_EXIT") {
-        log(format_args!("exiting with {code} as ECHO_EXIT says"));
+        log(format_args!("exiting with code {code} (ECHO_EXIT)"));
         return Ok(code);
     }
     let port = std::env::var("ECHO_PORT").ok().and_then(|p| p.parse::<u16>().ok()).unwrap_or(8080);
@@ -36,7 +36,7 @@ pub(crate) fn serve() -> io::Result<u8> {
     thread::spawn(move || {
         for request in server.incoming_requests() {
             let (unready, exit) = (unready.clone(), exit.clone());
-            thread::spawn(move || answer(request, &unready, &exit));
+            thread::spawn(move || respond(request, &unready, &exit));
         }
     });
     exits.recv().map_err(io::Error::other)
@@ -51,27 +51,27 @@ fn stop_on_signal(exit: mpsc::Sender<u8>) -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     thread::spawn(move || {
         if signals.forever().next().is_some() {
-            log(format_args!("told to stop"));
+            log(format_args!("received a stop signal"));
             thread::sleep(GRACE);
-            // The receiver is gone only when the process ends anyhow.
+            // The receiver is dropped only when the process is already exiting.
             let _gone = exit.send(0);
         }
     });
     Ok(())
 }
 
-fn answer(request: Request, unready: &AtomicBool, exit: &mpsc::Sender<u8>) {
+fn respond(request: Request, unready: &AtomicBool, exit: &mpsc::Sender<u8>) {
     let url = request.url().to_owned();
     let (path, query) = url.split_once('?').unwrap_or((&url, ""));
-    let asked = |name: &str| {
+    let parameter = |name: &str| {
         query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')).and_then(|v| v.parse::<u16>().ok())
     };
     let (mut code, mut end) = (200, None);
     match path {
         "/readyz" if unready.load(Ordering::Relaxed) => code = 503,
-        "/fail" => code = asked("code").unwrap_or(500),
-        "/exit" => end = Some(asked("code").and_then(|c| u8::try_from(c).ok()).unwrap_or(1)),
-        "/stall" => thread::sleep(Duration::from_secs(asked("seconds").unwrap_or(30).into())),
+        "/fail" => code = parameter("code").unwrap_or(500),
+        "/exit" => end = Some(parameter("code").and_then(|c| u8::try_from(c).ok()).unwrap_or(1)),
+        "/stall" => thread::sleep(Duration::from_secs(parameter("seconds").unwrap_or(30).into())),
         "/unready" => unready.store(true, Ordering::Relaxed),
         "/ready" => unready.store(false, Ordering::Relaxed),
         _ => {}
@@ -83,14 +83,14 @@ fn answer(request: Request, unready: &AtomicBool, exit: &mpsc::Sender<u8>) {
     if let Ok(header) = Header::from_bytes("X-Pod", name()) {
         response.add_header(header);
     }
-    // A client that went away is nobody's fault.
+    // The client may have disconnected.
     let _gone = request.respond(response);
     if let Some(code) = end {
         let _gone = exit.send(code);
     }
 }
 
-/// Whether a kubelet asks how the server is: every second or so, which nobody wants to read.
+/// Whether the request is a kubelet probe. Probes are too frequent to log.
 fn is_probe(path: &str, agent: &str) -> bool {
     path == "/readyz" || agent.starts_with("kube-probe/")
 }
@@ -110,7 +110,7 @@ fn text(request: &Request, url: &str) -> String {
     text
 }
 
-/// The Pod's name: `POD_NAME` (downward API), else the host name, which a Pod has from its own.
+/// The Pod's name: `POD_NAME` (downward API), or else the host name, which defaults to the Pod's name.
 fn name() -> String {
     let named = variable("POD_NAME");
     if named.is_empty() { variable("HOSTNAME") } else { named }
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probes_are_told_from_requests() {
+    fn probes_are_recognized() {
         assert!(is_probe("/readyz", "") && is_probe("/readyz", "curl/8.0") && is_probe("/fail", "kube-probe/1.37"));
         assert!(!is_probe("/", "") && !is_probe("/ready", "curl/8.0") && !is_probe("/readyz/x", "not kube-probe/"));
     }

@@ -1,4 +1,4 @@
-//! What `kubectl exec` can run in an image that holds one program.
+//! The tools that `kubectl exec` can run in this single-binary image.
 
 use std::{
     fs,
@@ -40,7 +40,7 @@ fn list(dir: &str, out: &mut impl Write) -> io::Result<()> {
     names.iter().try_for_each(|name| writeln!(out, "{name}"))
 }
 
-/// The addresses of a name, one a line, as any program of this container gets them.
+/// Prints the addresses of a name, one per line, using the container's resolver.
 fn resolve(name: &str, out: &mut impl Write) -> io::Result<()> {
     let mut addresses: Vec<_> = (name, 0).to_socket_addrs()?.map(|address| address.ip()).collect();
     addresses.sort();
@@ -48,14 +48,14 @@ fn resolve(name: &str, out: &mut impl Write) -> io::Result<()> {
     addresses.iter().try_for_each(|address| writeln!(out, "{address}"))
 }
 
-/// `GET host:port/path` over HTTP/1.0, the whole answer to standard output.
+/// Sends `GET host:port/path` over HTTP/1.0 and prints the raw response.
 fn get(url: &str, out: &mut impl Write) -> io::Result<()> {
     let (host, path) = url.split_once('/').unwrap_or((url, ""));
     let address = if host.contains(':') { host.to_owned() } else { format!("{host}:80") };
     let mut stream = TcpStream::connect(&address)?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     write!(stream, "GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n")?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    out.write_all(&answer)
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    out.write_all(&response)
 }

@@ -1,6 +1,6 @@
 //! The pause container: process 1 of a Pod's sandbox.
 //!
-//! It holds the sandbox's namespaces open, reaps orphans where the Pod shares its process namespace, and ends at once
+//! It holds the sandbox's namespaces open, reaps orphans where the Pod shares its process namespace, and exits immediately
 //! on SIGINT or SIGTERM, which process 1 would otherwise ignore.
 
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};

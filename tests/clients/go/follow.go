@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// follow watches with an informer what another client does.
+// follow checks that an informer sees another client's changes.
 func follow(ctx context.Context, client kubernetes.Interface) {
 	maps := client.CoreV1().ConfigMaps(namespace)
 	create := func(name string) {

@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Greeting is something that shall be said. Its definition is in the chart beside this program.
+// Greeting is the custom resource under test. Its CRD is in ../chart.
 type Greeting struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -15,24 +15,24 @@ type Greeting struct {
 	Status GreetingStatus `json:"status,omitempty"`
 }
 
-// GreetingSpec is what its user wants.
+// GreetingSpec is the desired state.
 type GreetingSpec struct {
 	Text string `json:"text"`
 }
 
-// GreetingStatus is what its controller did.
+// GreetingStatus is the observed state.
 type GreetingStatus struct {
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
 }
 
-// DeepCopyObject makes it an object of Kubernetes.
+// DeepCopyObject implements runtime.Object.
 func (g *Greeting) DeepCopyObject() runtime.Object {
 	copied := *g
 	g.ObjectMeta.DeepCopyInto(&copied.ObjectMeta)
 	return &copied
 }
 
-// GreetingList is an answer to a list.
+// GreetingList is a list of Greetings.
 type GreetingList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`
@@ -40,7 +40,7 @@ type GreetingList struct {
 	Items []Greeting `json:"items"`
 }
 
-// DeepCopyObject makes it an object of Kubernetes.
+// DeepCopyObject implements runtime.Object.
 func (l *GreetingList) DeepCopyObject() runtime.Object {
 	copied := *l
 	l.ListMeta.DeepCopyInto(&copied.ListMeta)
@@ -51,7 +51,7 @@ func (l *GreetingList) DeepCopyObject() runtime.Object {
 	return &copied
 }
 
-// addGreetings tells a scheme of the kind.
+// addGreetings registers the kind with a scheme.
 func addGreetings(scheme *runtime.Scheme) {
 	version := schema.GroupVersion{Group: "clients.trireme.test", Version: "v1"}
 	scheme.AddKnownTypes(version, &Greeting{}, &GreetingList{})

@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 )
 
-// lead elects a leader, lets it go, and sees the next one elected.
+// lead elects a leader, releases its lease, and checks that the next one is elected.
 func lead(ctx context.Context, client kubernetes.Interface) {
 	elected := make(chan string)
 	run := func(ctx context.Context, name string) {

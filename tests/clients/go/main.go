@@ -1,8 +1,8 @@
-// Works with a cluster as programs in Go do.
+// Tests a cluster with the Go client libraries.
 //
-//	clients component KUBECONFIG  as a component of Kubernetes: typed client-go that takes and sends nothing but protobuf. It ends
-//	                              with 0 when every answer was what Kubernetes would have answered
-//	clients operator KUBECONFIG   as an operator: a controller of Greetings made with controller-runtime, until it is told to stop
+//	clients component KUBECONFIG  as a Kubernetes component: typed client-go, protobuf only. Exits with 0 if every
+//	                              response matched that of Kubernetes
+//	clients operator KUBECONFIG   as an operator: a controller-runtime controller for Greetings, until it is signalled
 package main
 
 import (
@@ -23,8 +23,8 @@ import (
 
 const namespace = "client-go"
 
-// How long all of it may take.
-const patience = 60 * time.Second
+// The timeout of the whole component test.
+const overallTimeout = 60 * time.Second
 
 func main() {
 	commands := map[string]func(*rest.Config){"component": component, "operator": operator}
@@ -37,7 +37,7 @@ func main() {
 }
 
 func component(config *rest.Config) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), overallTimeout)
 	defer cancel()
 	config.ContentType = protobuf
 	config.AcceptContentTypes = protobuf
@@ -53,7 +53,7 @@ func component(config *rest.Config) {
 	check("create a namespace", err)
 	objects(ctx, client)
 	follow(ctx, client)
-	beside(ctx, client, partial)
+	subresourcesAndDiscovery(ctx, client, partial)
 	lead(ctx, client)
 	check("what went over the wire", wire.verdict())
 	fmt.Println("ok")
@@ -66,7 +66,7 @@ func check(what string, err error) {
 	fmt.Println(what)
 }
 
-// expect fails unless an answer is the wanted one.
+// expect fails unless a result is the expected one.
 func expect[T comparable](what string, got, wanted T) {
 	if got != wanted {
 		fail(what, fmt.Errorf("%v, not %v", got, wanted))

@@ -89,7 +89,7 @@ func objects(ctx context.Context, client kubernetes.Interface) {
 	check("list a page", err)
 	expect("items of the page", len(page.Items), 3)
 	expect("bytes of the third", string(page.Items[2].BinaryData["bytes"]), "\x00\xff\x02")
-	// How many a selector leaves is not known.
+	// With a selector, the remaining item count is unknown.
 	expect("items behind it are counted", page.RemainingItemCount != nil, false)
 	page, err = maps.List(ctx, metav1.ListOptions{LabelSelector: "of=objects", Limit: 3, Continue: page.Continue})
 	check("list the rest", err)

@@ -17,10 +17,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/metrics/server"
 )
 
-// What is on the board has no owner that could be collected with it.
+// Entries on the shared board have no owner reference, so a finalizer removes them.
 const finalizer = "clients.trireme.test/board"
 
-// operator serves Greetings while it leads. One that was killed is waited for, so the lease is short.
+// operator reconciles Greetings while it leads. The lease is short, since a killed leader's must expire first.
 func operator(config *rest.Config) {
 	ctrl.SetLogger(klog.Background())
 	kinds := runtime.NewScheme()
@@ -48,7 +48,7 @@ func operator(config *rest.Config) {
 // greeter writes each Greeting on a card of its own, and on the board that all share.
 type greeter struct{ client.Client }
 
-// Reconcile is called with whatever changed.
+// Reconcile implements reconcile.Reconciler.
 func (g greeter) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
 	var greeting Greeting
 	if err := g.Get(ctx, request.NamespacedName, &greeting); err != nil {
@@ -57,7 +57,7 @@ func (g greeter) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Resu
 	if !greeting.DeletionTimestamp.IsZero() {
 		return ctrl.Result{}, g.forget(ctx, &greeting)
 	}
-	// The update calls it again.
+	// The update triggers another reconcile.
 	if controllerutil.AddFinalizer(&greeting, finalizer) {
 		return ctrl.Result{}, g.Update(ctx, &greeting)
 	}
@@ -91,7 +91,7 @@ func (g greeter) forget(ctx context.Context, greeting *Greeting) error {
 	return g.Update(ctx, greeting)
 }
 
-// board applies what a Greeting has there: as a manager of its own, so that what it no longer names goes.
+// board applies a Greeting's entries with its own field manager, so that omitted entries are removed.
 func (g greeter) board(ctx context.Context, greeting *Greeting, entries map[string]string) error {
 	board := corev1apply.ConfigMap("board", greeting.Namespace).WithData(entries)
 	return g.Apply(ctx, board, client.FieldOwner("greeting-"+greeting.Name), client.ForceOwnership)

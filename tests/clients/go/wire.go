@@ -9,7 +9,7 @@ import (
 
 const protobuf = "application/vnd.kubernetes.protobuf"
 
-// wire looks at what goes over it.
+// wire records the content types of requests and responses.
 type wire struct {
 	lock           sync.Mutex
 	sent, received int

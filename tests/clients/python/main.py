@@ -1,8 +1,8 @@
-"""Works with a cluster as programs that use the Python client do: typed, watching, in containers, and with kinds it never heard of.
+"""Tests a cluster with the Python client: typed requests, watches, exec, and custom resources.
 
     main.py KUBECONFIG DEFINITION
 
-DEFINITION is the manifest of the kind Greeting. It ends with 0 when every answer was what Kubernetes would have answered.
+DEFINITION is the manifest of the kind Greeting. Exits with 0 if every response matched that of Kubernetes.
 """
 
 import sys
@@ -12,15 +12,15 @@ from kubernetes.dynamic.exceptions import ConflictError, UnprocessibleEntityErro
 from kubernetes.stream import stream
 
 NAMESPACE = "python"
-# How long any one thing may take, in seconds.
-PATIENCE = 60
+# The timeout of each step, in seconds.
+TIMEOUT = 60
 
 
 def main(kubeconfig, definition):
     config.load_kube_config(kubeconfig)
     core = client.CoreV1Api()
     core.create_namespace(client.V1Namespace(metadata=client.V1ObjectMeta(name=NAMESPACE)))
-    # No Pod is let into a namespace that has no account for it yet.
+    # Pods are rejected until the namespace's default service account exists.
     seen("the account of Pods", core.list_namespaced_service_account, lambda account: account.metadata.name == "default")
     objects(core)
     commands(core)
@@ -50,7 +50,7 @@ def objects(core):
 
 
 def commands(core):
-    """Runs commands in a container: what they say, what they are told, how they end."""
+    """Runs commands in a container, and checks their output, input and exit codes."""
     container = client.V1Container(
         name="echo", image="trireme.local/echo:1", env=[client.V1EnvVar(name="GREETING", value="good morning")]
     )
@@ -59,30 +59,30 @@ def commands(core):
     seen("a ready Pod", core.list_namespaced_pod, is_ready, field_selector="metadata.name=echo")
 
     def run(*command, **options):
-        options |= {"command": list(command), "stdout": True, "stderr": True, "_request_timeout": PATIENCE}
+        options |= {"command": list(command), "stdout": True, "stderr": True, "_request_timeout": TIMEOUT}
         return stream(core.connect_get_namespaced_pod_exec, "echo", NAMESPACE, **options)
 
-    said = run("/echo", "env")
-    assert "GREETING=good morning\n" in said, said
+    output = run("/echo", "env")
+    assert "GREETING=good morning\n" in output, output
 
-    told = run("/echo", "stdin", stdin=True, _preload_content=False)
-    told.write_stdin("there and back")
-    told.close_channel(0)
-    told.run_forever(timeout=PATIENCE)
-    ended = (told.read_stdout(), told.read_stderr(), told.returncode)
-    assert ended == ("there and back", "", 0), (ended, told.subprotocol)
+    session = run("/echo", "stdin", stdin=True, _preload_content=False)
+    session.write_stdin("there and back")
+    session.close_channel(0)
+    session.run_forever(timeout=TIMEOUT)
+    result = (session.read_stdout(), session.read_stderr(), session.returncode)
+    assert result == ("there and back", "", 0), (result, session.subprotocol)
 
     failed = run("/echo", "cat", "/no/such/file", _preload_content=False)
-    failed.run_forever(timeout=PATIENCE)
+    failed.run_forever(timeout=TIMEOUT)
     assert failed.returncode == 1, failed.returncode
 
 
 def unknown_kinds(api, definition):
-    """Defines a kind and works with it by what discovery tells; two who apply the same field are told of each other."""
+    """Defines a kind and uses it through discovery; two managers that apply the same field conflict."""
     utils.create_from_yaml(api, definition, apply=True)
     kinds = dynamic.DynamicClient(api).resources
     definitions = kinds.get(api_version="apiextensions.k8s.io/v1", kind="CustomResourceDefinition")
-    for event in definitions.watch(name="greetings.clients.trireme.test", timeout=PATIENCE):
+    for event in definitions.watch(name="greetings.clients.trireme.test", timeout=TIMEOUT):
         if holds(event["object"].to_dict(), "Established"):
             break
     else:
@@ -124,10 +124,10 @@ def unknown_kinds(api, definition):
 
 def seen(what, listed, wanted, **selection):
     """Watches until an object is as wanted."""
-    for event in watch.Watch().stream(listed, NAMESPACE, timeout_seconds=PATIENCE, **selection):
+    for event in watch.Watch().stream(listed, NAMESPACE, timeout_seconds=TIMEOUT, **selection):
         if event["type"] != "DELETED" and wanted(event["object"]):
             return
-    raise AssertionError(f"{what}: not seen within {PATIENCE} s")
+    raise AssertionError(f"{what}: not seen within {TIMEOUT} s")
 
 
 def is_ready(pod):

@@ -11,25 +11,25 @@ use anyhow::ensure;
 use tempfile::TempDir;
 use trireme_testkit::{Cluster, Options, kubectl};
 
-use super::{folder, greetings};
+use super::{directory, greetings};
 use crate::support::Ending;
 
 /// Uses client-go as Kubernetes components do: only protobuf in both directions, an informer and leader election.
 #[test]
 fn client_go_works_in_protobuf_alone() -> anyhow::Result<()> {
-    let (_folder, program) = build()?;
+    let (_directory, program) = build()?;
     let cluster = Cluster::up(Options::new("--only store,apiserver"))?;
     let mut component = Command::new(program);
     component.arg("component").arg(cluster.kubeconfig());
-    let told = kubectl::run(component, "")?.ok()?;
-    ensure!(told.ends_with("ok\n"), "{told}");
+    let output = kubectl::run(component, "")?.ok()?;
+    ensure!(output.ends_with("ok\n"), "{output}");
     Ok(())
 }
 
 /// A manager with its cache, its finalizer and its lease.
 #[test]
 fn a_controller_made_with_controller_runtime_does_its_work() -> anyhow::Result<()> {
-    let (_folder, program) = build()?;
+    let (_directory, program) = build()?;
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
     cluster.apply(greetings::DEFINITION)?;
     cluster.kubectl("wait --for=condition=Established crd/greetings.clients.trireme.test --timeout=30s")?.ok()?;
@@ -44,11 +44,11 @@ fn a_controller_made_with_controller_runtime_does_its_work() -> anyhow::Result<(
 
 /// Builds the binary into a temporary directory.
 fn build() -> anyhow::Result<(TempDir, PathBuf)> {
-    let made = tempfile::tempdir()?;
-    let program = made.path().join("clients");
+    let build_dir = tempfile::tempdir()?;
+    let program = build_dir.path().join("clients");
     let mut go = Command::new("go");
-    go.args(["build", "-trimpath", "-o"]).arg(&program).arg(".").current_dir(folder().join("go"));
+    go.args(["build", "-trimpath", "-o"]).arg(&program).arg(".").current_dir(directory().join("go"));
     go.env("CGO_ENABLED", "0");
     kubectl::run(go, "")?.ok()?;
-    Ok((made, program))
+    Ok((build_dir, program))
 }

@@ -21,12 +21,12 @@ pub(super) fn are_served<Controller>(
 ) -> anyhow::Result<()> {
     let controller = start()?;
     apply(cluster, "good morning")?;
-    is_said(cluster, "good morning")?;
+    wait_reconciled(cluster, "good morning")?;
     apply(cluster, "good evening")?;
-    let card = is_said(cluster, "good evening")?;
+    let card = wait_reconciled(cluster, "good evening")?;
 
     cluster.kubectl("delete configmap hello")?.ok()?;
-    let again = is_said(cluster, "good evening")?;
+    let again = wait_reconciled(cluster, "good evening")?;
     ensure!(card["metadata"]["uid"] != again["metadata"]["uid"], "the card was not deleted");
 
     drop(controller);
@@ -49,7 +49,7 @@ fn apply(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
 }
 
 /// Waits until the controller has fully reconciled this text. Returns the Greeting's ConfigMap.
-fn is_said(cluster: &Cluster, text: &str) -> anyhow::Result<Value> {
+fn wait_reconciled(cluster: &Cluster, text: &str) -> anyhow::Result<Value> {
     poll::until(text, LONG, || {
         let card = cluster.kubectl("get configmap hello -o json")?.json()?;
         ensure!(card["data"]["text"] == text, "the card is {card}");

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use trireme_testkit::{Cluster, Options, Output, installed, kubectl, poll};
 
-use super::folder;
+use super::directory;
 use crate::support::LONG;
 
 #[test]
@@ -24,10 +24,10 @@ fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result
     helm(&cluster, "upgrade web ./chart --set text=two --wait --timeout 60s")?.ok()?;
     serves(&cluster, "two")?;
 
-    let refused = helm(&cluster, "upgrade web ./chart --set text=three,welcome=false --wait --timeout 60s")?;
-    ensure!(refused.code == 1, "{refused:?}");
-    for told in ["UPGRADE FAILED: pre-upgrade hooks failed", "No such file or directory"] {
-        ensure!(refused.stderr.contains(told), "no {told:?} in {refused:?}");
+    let rejected = helm(&cluster, "upgrade web ./chart --set text=three,welcome=false --wait --timeout 60s")?;
+    ensure!(rejected.code == 1, "{rejected:?}");
+    for expected in ["UPGRADE FAILED: pre-upgrade hooks failed", "No such file or directory"] {
+        ensure!(rejected.stderr.contains(expected), "no {expected:?} in {rejected:?}");
     }
     serves(&cluster, "two")?;
 
@@ -50,7 +50,7 @@ fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result
 /// Runs `helm ARGUMENTS` in the test's namespace, next to its chart.
 fn helm(cluster: &Cluster, arguments: &str) -> anyhow::Result<Output> {
     let mut command = Command::new(installed("bin/helm"));
-    command.args(arguments.split_whitespace()).current_dir(folder());
+    command.args(arguments.split_whitespace()).current_dir(directory());
     command.env("KUBECONFIG", cluster.kubeconfig()).env("HELM_NAMESPACE", "shop").env("HOME", cluster.state());
     kubectl::run(command, "")
 }

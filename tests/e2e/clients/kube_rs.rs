@@ -1,5 +1,5 @@
 //! A kube-rs controller that follows its documentation: a derived CRD, a finalizer and server-side apply.
-#![allow(clippy::print_stderr, reason = "what a controller complains of explains a failed test")]
+#![allow(clippy::print_stderr, reason = "a controller's errors explain a failed test")]
 
 use std::{collections::BTreeMap, future::ready, sync::Arc, time::Duration};
 
@@ -86,14 +86,14 @@ async fn reconcile(greeting: Arc<Greeting>, client: Arc<Client>) -> Result<Actio
     let maps: Api<ConfigMap> = Api::namespaced(Client::clone(&client), &namespace);
     finalizer(&greetings, FINALIZER, greeting, |event| async {
         match event {
-            Event::Apply(greeting) => say(&greeting, &greetings, &maps).await,
+            Event::Apply(greeting) => publish(&greeting, &greetings, &maps).await,
             Event::Cleanup(greeting) => board(&greeting, &maps, BTreeMap::new()).await,
         }
     })
     .await
 }
 
-async fn say(greeting: &Greeting, greetings: &Api<Greeting>, maps: &Api<ConfigMap>) -> Result<Action, kube::Error> {
+async fn publish(greeting: &Greeting, greetings: &Api<Greeting>, maps: &Api<ConfigMap>) -> Result<Action, kube::Error> {
     let (name, text) = (greeting.name_any(), greeting.spec.text.clone());
     let metadata = ObjectMeta {
         name: Some(name.clone()),

@@ -10,6 +10,6 @@ mod python;
 use std::path::{Path, PathBuf};
 
 /// The directory with these tests' charts, manifests and sources.
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
 }

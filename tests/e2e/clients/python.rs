@@ -4,15 +4,15 @@ use std::process::Command;
 
 use trireme_testkit::{Cluster, Options, installed, kubectl};
 
-use super::folder;
+use super::directory;
 
 #[test]
 fn the_python_client_works_typed_in_containers_and_with_unknown_kinds() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     let temporary = tempfile::tempdir()?;
     let mut python = Command::new(installed("venv/bin/python"));
-    python.arg(folder().join("python/main.py")).arg(cluster.kubeconfig());
-    python.arg(folder().join("chart/crds/greetings.yaml"));
+    python.arg(directory().join("python/main.py")).arg(cluster.kubeconfig());
+    python.arg(directory().join("chart/crds/greetings.yaml"));
     // The client caches discovery there, keyed by the server's address.
     python.env("TMPDIR", temporary.path());
     kubectl::run(python, "")?.ok().map(drop)

@@ -37,8 +37,8 @@ fn keys_are_generated_once_and_never_replaced() -> anyhow::Result<()> {
     ensure!(data("keys-scheduler")? == scheduler, "a deleted share is restored from the source");
 
     cluster.kubectl("delete secret keys")?.ok()?;
-    let refused = pki(&[])?;
-    ensure!(refused.code == 1 && refused.stderr.contains("Restore keys from a backup"), "{refused:?}");
+    let rejected = pki(&[])?;
+    ensure!(rejected.code == 1 && rejected.stderr.contains("Restore keys from a backup"), "{rejected:?}");
     ensure!(data("keys-apiserver")? == after, "the API server's keys were replaced");
     Ok(())
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use trireme_machinery::shard::{Range, SELECTOR};
 use trireme_proto::store::v1::Fence;
 
-use super::{record::Version, workers::Lives};
+use super::{record::Version, workers::Uptimes};
 
 /// The replicas of each Deployment.
 pub(super) const REPLICAS: usize = 3;
@@ -27,7 +27,7 @@ const SLACK: Duration = Duration::from_secs(5);
 
 /// Statistics of the checked history.
 #[derive(Debug, Default)]
-pub(super) struct Judged {
+pub(super) struct Summary {
     /// The number of fenced writes.
     pub(super) fenced: usize,
     /// The number of times that a shard lease moved.
@@ -44,8 +44,8 @@ struct Claim {
     since: SystemTime,
 }
 
-pub(super) fn judge(history: &[Version], lives: &Lives, duration: Duration) -> anyhow::Result<Judged> {
-    let mut judged = Judged::default();
+pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration) -> anyhow::Result<Summary> {
+    let mut summary = Summary::default();
     let mut claims: BTreeMap<String, Claim> = BTreeMap::new();
     let mut epochs: BTreeMap<(String, String), i64> = BTreeMap::new();
     let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -55,7 +55,7 @@ pub(super) fn judge(history: &[Version], lives: &Lives, duration: Duration) -> a
             if let Some(fence) = version.fence.as_ref().filter(|fence| fence.controller != "claims") {
                 let claim = claims.get(&fence.claim).with_context(|| format!("no such claim: {fence:?}"))?;
                 in_order(claim, fence, &mut epochs).with_context(|| version.key.clone())?;
-                judged.fenced += 1;
+                summary.fenced += 1;
             }
         }
         for version in revision {
@@ -64,19 +64,19 @@ pub(super) fn judge(history: &[Version], lives: &Lives, duration: Duration) -> a
                     continue;
                 };
                 if let Some(before) = claims.get(name) {
-                    let out = left_out(before, claim.since, lives);
+                    let out = left_out(before, claim.since, uptimes);
                     ensure!(out <= duration + SLACK, "{name} was left out for {out:?}, until {}", version.revision);
-                    judged.longest = judged.longest.max(out);
+                    summary.longest = summary.longest.max(out);
                 }
                 claims.insert(name.to_owned(), claim);
-                judged.moves += 1;
+                summary.moves += 1;
             } else if let Some((namespace, pod)) =
                 version.key.strip_prefix("/registry/pods/").and_then(|key| key.split_once('/'))
             {
-                let there = pods.entry(namespace.to_owned()).or_default();
+                let existing = pods.entry(namespace.to_owned()).or_default();
                 match version.object.as_ref().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) {
-                    Some(_) => there.insert(pod.to_owned()),
-                    None => there.remove(pod),
+                    Some(_) => existing.insert(pod.to_owned()),
+                    None => existing.remove(pod),
                 };
             }
         }
@@ -84,15 +84,15 @@ pub(super) fn judge(history: &[Version], lives: &Lives, duration: Duration) -> a
             bail!("{namespace} has {} Pods at revision {}", pods.len(), revision[0].revision);
         }
     }
-    Ok(judged)
+    Ok(summary)
 }
 
 /// Checks a write's fence against the current shard lease and against the key's earlier writes.
 fn in_order(claim: &Claim, fence: &Fence, epochs: &mut BTreeMap<(String, String), i64>) -> anyhow::Result<()> {
     ensure!(fence.epoch == claim.epoch, "{fence:?}, while the claim is at {}", claim.epoch);
     // A key without a namespace is a Namespace's name, or belongs to the leader, which covers all keys.
-    let place = fence.key.split_once('/').map_or(&*fence.key, |(namespace, _)| namespace);
-    ensure!(claim.keys.holds(place), "{fence:?} is not in {}", claim.keys);
+    let scope = fence.key.split_once('/').map_or(&*fence.key, |(namespace, _)| namespace);
+    ensure!(claim.keys.holds(scope), "{fence:?} is not in {}", claim.keys);
     let last = epochs.entry((fence.claim.clone(), fence.key.clone())).or_default();
     ensure!(*last <= fence.epoch, "{fence:?} after epoch {last}");
     *last = fence.epoch;
@@ -106,11 +106,11 @@ fn read(lease: &Value, epoch: i64) -> Option<Claim> {
 }
 
 /// The longest time for which a stopped worker held a shard lease before it moved.
-fn left_out(claim: &Claim, moved: SystemTime, lives: &Lives) -> Duration {
-    let Some(lives) = lives.get(&claim.holder) else { return Duration::ZERO };
+fn left_out(claim: &Claim, moved: SystemTime, uptimes: &Uptimes) -> Duration {
+    let Some(uptimes) = uptimes.get(&claim.holder) else { return Duration::ZERO };
     // The gaps between the periods in which the worker ran.
-    let next = lives.iter().skip(1).map(|(from, _)| Some(*from)).chain([None]);
-    let pauses = lives.iter().zip(next).filter_map(|((_, until), next)| Some(((*until)?, next.unwrap_or(moved))));
+    let next = uptimes.iter().skip(1).map(|(from, _)| Some(*from)).chain([None]);
+    let pauses = uptimes.iter().zip(next).filter_map(|((_, until), next)| Some(((*until)?, next.unwrap_or(moved))));
     let out = pauses.map(|(until, next)| next.min(moved).duration_since(until.max(claim.since)).unwrap_or_default());
     out.max().unwrap_or_default()
 }
@@ -141,29 +141,29 @@ mod tests {
         Version { revision, key, object: Some(json!({"metadata": {}})), fence: Some(fence) }
     }
 
-    fn judge_all(history: &[Version], lives: &Lives) -> Result<usize, String> {
-        let judged = judge(history, lives, Duration::from_secs(10));
-        judged.map(|judged| judged.fenced).map_err(|error| format!("{error:#}"))
+    fn verify_all(history: &[Version], uptimes: &Uptimes) -> Result<usize, String> {
+        let summary = verify(history, uptimes, Duration::from_secs(10));
+        summary.map(|summary| summary.fenced).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
     fn each_law_is_held() {
-        let lives = Lives::from([("w".to_owned(), vec![(at(0).into(), Some(at(5).into()))])]);
+        let uptimes = Uptimes::from([("w".to_owned(), vec![(at(0).into(), Some(at(5).into()))])]);
         let good = [claim(1, "w", 0), pod(2, "p1", 1), claim(3, "v", 17), pod(4, "p2", 3)];
-        assert_eq!(judge_all(&good, &lives), Ok(2));
+        assert_eq!(verify_all(&good, &uptimes), Ok(2));
         let stale = [claim(1, "w", 0), claim(3, "v", 1), pod(4, "p2", 1)];
-        assert!(judge_all(&stale, &lives).unwrap_err().contains("while the claim is at 3"));
+        assert!(verify_all(&stale, &uptimes).unwrap_err().contains("while the claim is at 3"));
         // A Namespace is in the same shard as its objects.
         let half = Range::of(0, 2).unwrap();
         let astray = (0..).map(|n| format!("team-{n}")).find(|name| !half.holds(name)).unwrap();
         let (mut part, mut elsewhere) = (claim(1, "w", 0), pod(2, "p1", 1));
         part.object.as_mut().unwrap()["metadata"]["annotations"][SELECTOR] = json!(half.to_string());
         elsewhere.fence.as_mut().unwrap().key = astray;
-        assert!(judge_all(&[part, elsewhere], &lives).unwrap_err().contains("is not in"));
+        assert!(verify_all(&[part, elsewhere], &uptimes).unwrap_err().contains("is not in"));
         let late = [claim(1, "w", 0), claim(3, "v", 21)];
-        assert!(judge_all(&late, &lives).unwrap_err().contains("left out for 16s"));
+        assert!(verify_all(&late, &uptimes).unwrap_err().contains("left out for 16s"));
         let many: Vec<Version> =
             std::iter::once(claim(1, "w", 0)).chain((2..7).map(|n| pod(n, &n.to_string(), 1))).collect();
-        assert!(judge_all(&many, &lives).unwrap_err().contains("has 5 Pods"));
+        assert!(verify_all(&many, &uptimes).unwrap_err().contains("has 5 Pods"));
     }
 }

@@ -53,9 +53,7 @@ impl Record {
         let now =
             KvClient::new(self.channel).range(RangeRequest { key: "/".into(), ..RangeRequest::default() }).await?;
         self.until.send_replace(now.into_inner().header.context("no header")?.revision);
-        tokio::time::timeout(Duration::from_secs(60), self.versions)
-            .await
-            .context("the store's watch stands still")??
+        tokio::time::timeout(Duration::from_secs(60), self.versions).await.context("the store's watch is stalled")??
     }
 }
 
@@ -73,8 +71,8 @@ async fn follow(channel: Channel, mut end: tokio::sync::watch::Receiver<i64>) ->
     let mut stream = client.watch(ReceiverStream::new(outgoing)).await?.into_inner();
     let (mut versions, mut reached) = (Vec::new(), 0);
     while reached < *end.borrow_and_update() {
-        let answer = tokio::select! {
-            answer = stream.message() => answer?.context("the watch ended")?,
+        let response = tokio::select! {
+            response = stream.message() => response?.context("the watch ended")?,
             _ = end.changed() => {
                 // Otherwise no response would arrive once writes have stopped.
                 let progress = RequestUnion::ProgressRequest(Default::default());
@@ -82,11 +80,11 @@ async fn follow(channel: Channel, mut end: tokio::sync::watch::Receiver<i64>) ->
                 continue;
             }
         };
-        if answer.canceled {
-            bail!("the watch was cancelled: {}", answer.cancel_reason);
+        if response.canceled {
+            bail!("the watch was cancelled: {}", response.cancel_reason);
         }
-        reached = reached.max(answer.header.map_or(0, |header| header.revision));
-        for event in answer.events {
+        reached = reached.max(response.header.map_or(0, |header| header.revision));
+        for event in response.events {
             let deleted = event.r#type() == EventType::Delete;
             let kv = event.kv.context("an event without a key")?;
             versions.push(Version {

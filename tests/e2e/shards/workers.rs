@@ -22,10 +22,10 @@ use crate::support::{LONG, http_get};
 /// The name of the workers' shard lease group.
 const GROUP: &str = "trireme-controllers";
 /// The maximum number of concurrent workers.
-const MOST: usize = 8;
+const MAX_WORKERS: usize = 8;
 
 /// The start and end of each period in which a worker ran.
-pub(super) type Lives = BTreeMap<String, Vec<(SystemTime, Option<SystemTime>)>>;
+pub(super) type Uptimes = BTreeMap<String, Vec<(SystemTime, Option<SystemTime>)>>;
 
 struct Worker {
     /// The holder identity in its Leases.
@@ -40,12 +40,12 @@ struct Worker {
 pub(super) struct Workers {
     /// The binary and its arguments.
     command: Vec<String>,
-    doors: [String; 2],
+    endpoints: [String; 2],
     logs: std::path::PathBuf,
     workers: Vec<Worker>,
     /// The port of the worker that `up` started, which gets no faults.
     first: u16,
-    lives: Lives,
+    uptimes: Uptimes,
     /// The fences that the paused workers held when they were paused.
     stale: Vec<Fence>,
     apiserver: Child,
@@ -91,37 +91,37 @@ impl Workers {
             Ok(std::net::TcpStream::connect(("127.0.0.1", resources)).map(drop)?)
         })?;
         let mut command = command(cluster, "controllers")?;
-        let doors = [cluster.port("resources")?, resources].map(|port| format!("https://127.0.0.1:{port}"));
-        set(&mut command, "resources-endpoint", &doors.join(","));
+        let endpoints = [cluster.port("resources")?, resources].map(|port| format!("https://127.0.0.1:{port}"));
+        set(&mut command, "resources-endpoint", &endpoints.join(","));
         let port = cluster.port("controllers")?;
         let identity = poll::until("the first worker looks", LONG, || overview(port))?["identity"].clone();
         let identity = identity.as_str().context("identity")?.to_owned();
-        let lives = BTreeMap::from([(identity, vec![(SystemTime::now(), None)])]);
-        Ok(Self { command, doors, logs, workers: Vec::new(), first: port, lives, stale: Vec::new(), apiserver })
+        let uptimes = BTreeMap::from([(identity, vec![(SystemTime::now(), None)])]);
+        Ok(Self { command, endpoints, logs, workers: Vec::new(), first: port, uptimes, stale: Vec::new(), apiserver })
     }
 
     /// The gRPC endpoints of both API servers.
-    pub(super) fn doors(&self) -> &[String; 2] {
-        &self.doors
+    pub(super) fn endpoints(&self) -> &[String; 2] {
+        &self.endpoints
     }
 
-    pub(super) fn lives(&self) -> Lives {
-        self.lives.clone()
+    pub(super) fn uptimes(&self) -> Uptimes {
+        self.uptimes.clone()
     }
 
     /// Starts another worker.
     pub(super) fn start(&mut self) -> anyhow::Result<()> {
-        if self.workers.len() + 1 >= MOST {
+        if self.workers.len() + 1 >= MAX_WORKERS {
             return Ok(());
         }
         let port = ports::reserve()?;
         let mut command = self.command.clone();
         set(&mut command, "health-bind-address", &format!("127.0.0.1:{port}"));
-        let began = SystemTime::now();
-        let process = spawn(&command, &self.logs.join(format!("worker-{}.log", self.lives.len())))?;
+        let start_time = SystemTime::now();
+        let process = spawn(&command, &self.logs.join(format!("worker-{}.log", self.uptimes.len())))?;
         let identity = poll::until("a worker looks", LONG, || overview(port))?["identity"].clone();
         let identity = identity.as_str().context("identity")?.to_owned();
-        self.lives.insert(identity.clone(), vec![(began, None)]);
+        self.uptimes.insert(identity.clone(), vec![(start_time, None)]);
         self.workers.push(Worker { identity, port, process, started: Instant::now(), frozen: None });
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Workers {
     fn wake(&mut self, past: Duration) -> anyhow::Result<()> {
         for worker in self.workers.iter_mut().filter(|w| w.frozen.is_some_and(|since| since.elapsed() >= past)) {
             worker.frozen = None;
-            self.lives.entry(worker.identity.clone()).or_default().push((SystemTime::now(), None));
+            self.uptimes.entry(worker.identity.clone()).or_default().push((SystemTime::now(), None));
             signal(worker, Signal::SIGCONT)?;
         }
         Ok(())
@@ -156,7 +156,7 @@ impl Workers {
     }
 
     fn over(&mut self, identity: &str) {
-        if let Some((_, until)) = self.lives.get_mut(identity).and_then(|lives| lives.last_mut()) {
+        if let Some((_, until)) = self.uptimes.get_mut(identity).and_then(|uptimes| uptimes.last_mut()) {
             *until = Some(SystemTime::now());
         }
     }
@@ -219,8 +219,8 @@ impl Workers {
         ensure!(all == seen["shards"].as_array().map_or(0, Vec::len) as u64, "some are free: {workers:?}");
         // Shards are balanced by weight, which is a shard's number of keys plus one.
         let load = |worker: &Value| Some(worker["shards"].as_u64()? + worker["keys"].as_u64()?);
-        let least = workers.iter().filter_map(load).min().unwrap_or_default();
-        ensure!(least * workers.len() as u64 * 2 >= all + sum("keys"), "{workers:?}");
+        let min_load = workers.iter().filter_map(load).min().unwrap_or_default();
+        ensure!(min_load * workers.len() as u64 * 2 >= all + sum("keys"), "{workers:?}");
         Ok(())
     }
 }
@@ -233,7 +233,7 @@ impl Drop for Workers {
     fn drop(&mut self) {
         for process in self.workers.iter_mut().map(|worker| &mut worker.process).chain([&mut self.apiserver]) {
             let _gone_already = process.kill();
-            let _nobody_asks = process.wait();
+            let _ignored = process.wait();
         }
     }
 }

@@ -1,4 +1,4 @@
-# Each of these is held up by another component; `why.rs` says by which.
+# Each object is blocked by a different component; `why.rs` lists which.
 apiVersion: v1
 kind: Pod
 metadata: {name: cpu}

@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/metadata"
 )
 
-// beside asks for what is no stored object: subresources, reviews, metadata alone, discovery.
-func beside(ctx context.Context, client kubernetes.Interface, partial metadata.Interface) {
+// subresourcesAndDiscovery exercises subresources, reviews, metadata-only requests and discovery.
+func subresourcesAndDiscovery(ctx context.Context, client kubernetes.Interface, partial metadata.Interface) {
 	deployments := client.AppsV1().Deployments(namespace)
 	wanted := deployment()
 	wanted.Name = "scaled"
