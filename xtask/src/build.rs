@@ -18,7 +18,7 @@ pub(crate) enum Profile {
 
 impl Profile {
     /// Cargo's output directory for this profile.
-    pub(crate) fn folder(self) -> PathBuf {
+    pub(crate) fn directory(self) -> PathBuf {
         paths::target().join(match self {
             Self::Dev => "debug",
             Self::Release => "release",

@@ -15,7 +15,7 @@ use crate::{
 
 /// A cluster started by `trireme up`. It is stopped on drop.
 pub(crate) struct Cluster {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     program: PathBuf,
 }
 
@@ -25,7 +25,7 @@ impl Cluster {
     /// # Errors
     /// The binaries are not built, or a component fails to start.
     pub(crate) fn up(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Self> {
-        let cluster = Self { folder: tempfile::tempdir()?, program: build::TESTED.folder().join("trireme") };
+        let cluster = Self { directory: tempfile::tempdir()?, program: build::TESTED.directory().join("trireme") };
         if !cluster.program.exists() {
             bail!("nothing is built: run `cargo xtask build --dev` first");
         }
@@ -36,13 +36,13 @@ impl Cluster {
     }
 
     /// A directory that is removed with the cluster.
-    pub(crate) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// The cluster's state directory.
     pub(crate) fn state(&self) -> PathBuf {
-        self.folder.path().join("state")
+        self.directory.path().join("state")
     }
 
     /// The administrator's kubeconfig.

@@ -24,7 +24,7 @@ pub(crate) fn archive() -> anyhow::Result<PathBuf> {
     let staging = tempfile::tempdir()?;
     let root = staging.path().join(&name);
     fs::create_dir(&root)?;
-    symlink(Profile::Release.folder().join("trireme").canonicalize()?, root.join("trireme"))?;
+    symlink(Profile::Release.directory().join("trireme").canonicalize()?, root.join("trireme"))?;
     for document in DOCUMENTS {
         symlink(paths::root().join(document), root.join(document))?;
     }

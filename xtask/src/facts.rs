@@ -88,9 +88,11 @@ impl Modules {
                 .current_dir(std::env::temp_dir())
                 .output()
                 .context("`cargo xtask facts` needs Go (apt-get install golang-go)")?;
-            let answer: serde_json::Value = serde_json::from_slice(&output.stdout)
+            let module_info: serde_json::Value = serde_json::from_slice(&output.stdout)
                 .with_context(|| format!("go mod download {wanted}: {}", String::from_utf8_lossy(&output.stderr)))?;
-            let Some(dir) = answer["Dir"].as_str() else { bail!("go mod download {wanted}: {}", answer["Error"]) };
+            let Some(dir) = module_info["Dir"].as_str() else {
+                bail!("go mod download {wanted}: {}", module_info["Error"])
+            };
             roots.insert(module, PathBuf::from(dir));
         }
         Ok(Self { roots })

@@ -58,7 +58,7 @@ fn inject(options: &Options) -> anyhow::Result<()> {
     let old = options.upgrade_from.as_deref().map(build_store).transpose()?;
     let mut test = command("unshare");
     test.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(binary());
-    test.arg("-store").arg(build::TESTED.folder().join("trireme-store"));
+    test.arg("-store").arg(build::TESTED.directory().join("trireme-store"));
     test.arg("-output").arg(paths::target().join("faults/output"));
     test.args(old.iter().map(|old| format!("-upgrade-from={}", old.display())));
     execute(test.arg(format!("-count={}", options.count)).arg(format!("-seed={}", options.seed)))

@@ -9,8 +9,8 @@ use crate::{
 
 /// Builds what is missing and prints the tables that `arguments` select (`node` by default).
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
-    let asks = arguments.iter().any(|word| matches!(word.as_str(), "help" | "--help" | "-h"));
-    if arguments.first().is_some_and(|what| what == "api") && !asks {
+    let wants_help = arguments.iter().any(|word| matches!(word.as_str(), "help" | "--help" | "-h"));
+    if arguments.first().is_some_and(|what| what == "api") && !wants_help {
         return beside_kubernetes(arguments);
     }
     build::services(Profile::Release)?;
@@ -20,7 +20,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     if arguments.is_empty() {
         figures.arg("node");
     }
-    execute(figures.args(arguments).env("TRIREME_BIN", Profile::Release.folder()))
+    execute(figures.args(arguments).env("TRIREME_BIN", Profile::Release.directory()))
 }
 
 /// Runs the benchmark with etcd and kube-apiserver, which are built on first use.
@@ -29,8 +29,8 @@ fn beside_kubernetes(arguments: &[String]) -> anyhow::Result<()> {
     // The load generator shares the CPUs with the servers, so it must use little of them.
     execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-load-tests"]))?;
     [tools::ETCD, tools::KUBE_APISERVER].iter().try_for_each(tools::GoProgram::ensure)?;
-    let mut figures = command(Profile::Release.folder().join("figures"));
-    figures.env("TRIREME_BIN", Profile::Release.folder());
+    let mut figures = command(Profile::Release.directory().join("figures"));
+    figures.env("TRIREME_BIN", Profile::Release.directory());
     figures.env("ETCD", tools::ETCD.path()).env("KUBE_APISERVER", tools::KUBE_APISERVER.path());
     execute(figures.args(arguments))
 }

@@ -32,21 +32,21 @@ pub(crate) struct Options {
 /// # Errors
 /// The build fails, or a target fails, in which case its input is in `fuzz/artifacts`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let (program, folder) = (tools::cargo_install("cargo-fuzz", CARGO_FUZZ)?, paths::root().join("fuzz"));
+    let (program, directory) = (tools::cargo_install("cargo-fuzz", CARGO_FUZZ)?, paths::root().join("fuzz"));
     // Use the same dependency versions as the services.
-    fs::copy(paths::root().join("Cargo.lock"), folder.join("Cargo.lock")).context("Cargo.lock")?;
+    fs::copy(paths::root().join("Cargo.lock"), directory.join("Cargo.lock")).context("Cargo.lock")?;
     let mut targets = options.targets.clone();
     if targets.is_empty() {
         targets.extend(output(command(&program).arg("list"))?.lines().map(str::to_owned));
     }
     for target in targets {
-        let corpus = folder.join("corpus").join(&target);
+        let corpus = directory.join("corpus").join(&target);
         fs::create_dir_all(&corpus).with_context(|| corpus.display().to_string())?;
         let mut fuzz = command("prlimit");
         // Sanitizers need a nightly toolchain, and are for unsafe code.
         fuzz.arg(format!("--stack={STACK}:")).arg(&program).args(["run", "--sanitizer=none"]);
         fuzz.args(options.dev.then_some("--dev")).arg("--target-dir").arg(paths::target().join("fuzz"));
-        fuzz.arg(&target).arg(corpus).arg(folder.join("seeds").join(&target));
+        fuzz.arg(&target).arg(corpus).arg(directory.join("seeds").join(&target));
         fuzz.args(["--", "-timeout=30", "-verbosity=0", "-print_funcs=0", "-print_final_stats=1"]);
         execute(fuzz.arg(format!("-max_total_time={}", options.seconds)))?;
     }

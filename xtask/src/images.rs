@@ -21,7 +21,7 @@ pub(crate) fn run() -> anyhow::Result<Vec<PathBuf>> {
 }
 
 fn newest_binary() -> Option<PathBuf> {
-    let binaries = [Profile::Dev, Profile::Release].map(|profile| profile.folder().join("trireme"));
+    let binaries = [Profile::Dev, Profile::Release].map(|profile| profile.directory().join("trireme"));
     let built = binaries.into_iter().filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path)));
     built.max().map(|(_, path)| path)
 }

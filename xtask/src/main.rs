@@ -1,5 +1,5 @@
 //! `cargo xtask …`: every command a developer or CI runs.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool speaks to its user")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints")]
 
 mod build;
 mod cluster;

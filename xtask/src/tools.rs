@@ -72,13 +72,13 @@ impl GoProgram {
         self.name.to_uppercase().replace('-', "_")
     }
 
-    fn folder(&self) -> PathBuf {
+    fn directory(&self) -> PathBuf {
         paths::cache().join("tools").join(format!("{}-{}", self.name, self.version))
     }
 
     /// The path of the built binary.
     pub(crate) fn path(&self) -> PathBuf {
-        self.folder().join(self.name)
+        self.directory().join(self.name)
     }
 
     /// Builds it unless it is already built.
@@ -86,12 +86,12 @@ impl GoProgram {
     /// # Errors
     /// Go is not installed, or the build fails.
     pub(crate) fn ensure(&self) -> anyhow::Result<()> {
-        let (folder, program) = (self.folder(), self.path());
+        let (directory, program) = (self.directory(), self.path());
         if program.exists() {
             return Ok(());
         }
         require_go(self.name)?;
-        println!("setup: building {} into {}; this takes a few minutes", self.name, folder.display());
+        println!("setup: building {} into {}; this takes a few minutes", self.name, directory.display());
         // Use a temporary module, because `go install` cannot build a module with `replace` directives.
         let module = tempfile::tempdir()?;
         let exclude = self.exclude.map(|version| format!("exclude {version}\n")).unwrap_or_default();
@@ -104,7 +104,7 @@ impl GoProgram {
             go
         };
         execute(go().args(["get", "-tool", &format!("{}@{}", self.package, self.version)]))?;
-        fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+        fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let new = program.with_extension("new");
         let stamp = self.staged.map(|_| kubernetes_version_flags(self.version));
         let flags = format!("-ldflags=-s -w{}", stamp.unwrap_or_default());
@@ -129,16 +129,17 @@ fn kubernetes_version_flags(version: &str) -> String {
 fn replacements(staged: &str) -> anyhow::Result<String> {
     let module = format!("k8s.io/kubernetes@{}", KUBE_APISERVER.version);
     // Run outside this repository, so that no go.mod is required.
-    let told = output(command("go").args(["mod", "download", "-json", &module]).current_dir(std::env::temp_dir()))?;
-    let told: serde_json::Value = serde_json::from_str(&told).context("go mod download")?;
-    let file = told["GoMod"].as_str().context("go mod download names no go.mod")?;
+    let download = output(command("go").args(["mod", "download", "-json", &module]).current_dir(std::env::temp_dir()))?;
+    let download: serde_json::Value = serde_json::from_str(&download).context("go mod download")?;
+    let file = download["GoMod"].as_str().context("go mod download names no go.mod")?;
     Ok(from_modules(&fs::read_to_string(file).with_context(|| file.to_owned())?, staged))
 }
 
 /// Rewrites each `MODULE => ./FOLDER` of a go.mod with a version in place of the directory.
-fn from_modules(theirs: &str, version: &str) -> String {
-    let folders = theirs.lines().filter_map(|line| line.trim().trim_start_matches("replace ").split_once(" => ./"));
-    folders.map(|(module, _)| format!("replace {module} => {module} {version}\n")).collect()
+fn from_modules(upstream_mod: &str, version: &str) -> String {
+    let directories =
+        upstream_mod.lines().filter_map(|line| line.trim().trim_start_matches("replace ").split_once(" => ./"));
+    directories.map(|(module, _)| format!("replace {module} => {module} {version}\n")).collect()
 }
 
 #[cfg(test)]
@@ -147,10 +148,10 @@ mod tests {
 
     #[test]
     fn folders_become_modules() {
-        let theirs = "module k8s.io/kubernetes\n\nrequire k8s.io/api v0.0.0\n\nreplace (\n\tk8s.io/api => ./staging/src/k8s.io/api\n\
+        let upstream_mod = "module k8s.io/kubernetes\n\nrequire k8s.io/api v0.0.0\n\nreplace (\n\tk8s.io/api => ./staging/src/k8s.io/api\n\
             \tk8s.io/kms => ./staging/src/k8s.io/kms\n\texample.com/a => example.com/b v1.0.0\n)\n\nreplace k8s.io/x => ./x\n";
-        let ours = "replace k8s.io/api => k8s.io/api v0.37.2\nreplace k8s.io/kms => k8s.io/kms v0.37.2\n\
+        let expected = "replace k8s.io/api => k8s.io/api v0.37.2\nreplace k8s.io/kms => k8s.io/kms v0.37.2\n\
             replace k8s.io/x => k8s.io/x v0.37.2\n";
-        assert_eq!(from_modules(theirs, "v0.37.2"), ours);
+        assert_eq!(from_modules(upstream_mod, "v0.37.2"), expected);
     }
 }

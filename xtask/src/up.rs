@@ -20,7 +20,7 @@ use crate::{
 /// A step before `trireme up` fails.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     setup::require_linux()?;
-    let trireme = Profile::Release.folder().join("trireme");
+    let trireme = Profile::Release.directory().join("trireme");
     if arguments.iter().any(|a| a == "--help" || a == "-h") {
         return help(&trireme);
     }
@@ -41,11 +41,11 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     } else if !trireme.is_file() {
         bail!("nothing is built yet: leave out --no-build");
     }
-    let ended = ended(command(&trireme).arg("up").args(arguments))?;
-    if ended == ExitCode::SUCCESS && host::find("kubectl").is_none() {
+    let exit_code = exit_code(command(&trireme).arg("up").args(arguments))?;
+    if exit_code == ExitCode::SUCCESS && host::find("kubectl").is_none() {
         println!("kubectl is not in PATH; to install it, see https://kubernetes.io/docs/tasks/tools/");
     }
-    Ok(ended)
+    Ok(exit_code)
 }
 
 /// Prints the options of `trireme up`, and the one that xtask adds.
@@ -53,13 +53,13 @@ fn help(trireme: &Path) -> anyhow::Result<ExitCode> {
     if !trireme.is_file() {
         execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-cli"]))?;
     }
-    let ended = ended(command(trireme).args(["up", "--help"]))?;
+    let exit_code = exit_code(command(trireme).args(["up", "--help"]))?;
     println!("\nOptions of `cargo xtask up`:\n      --no-build\n          Skip setup and build");
-    Ok(ended)
+    Ok(exit_code)
 }
 
 /// Runs a command that reports its own errors, and returns its exit code.
-fn ended(command: &mut Command) -> anyhow::Result<ExitCode> {
+fn exit_code(command: &mut Command) -> anyhow::Result<ExitCode> {
     let status = command.status().with_context(|| format!("cannot run {command:?}"))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
@@ -124,7 +124,7 @@ mod tests {
         for (script, code) in
             [("exit 0", ExitCode::SUCCESS), ("exit 7", ExitCode::from(7)), ("kill -9 $$", ExitCode::FAILURE)]
         {
-            assert_eq!(ended(Command::new("sh").args(["-c", script])).unwrap(), code, "{script}");
+            assert_eq!(exit_code(Command::new("sh").args(["-c", script])).unwrap(), code, "{script}");
         }
     }
 }

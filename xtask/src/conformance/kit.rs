@@ -33,13 +33,13 @@ pub(crate) enum Images {
 /// The output of the build scripts in `tests/conformance`.
 pub(crate) struct Kit {
     recipes: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Kit {
     /// The kit in the cache, which may not be built yet.
     pub(crate) fn in_cache() -> Self {
-        Self { recipes: paths::root().join("tests/conformance"), folder: paths::cache().join("conformance") }
+        Self { recipes: paths::root().join("tests/conformance"), directory: paths::cache().join("conformance") }
     }
 
     /// Builds e2e.test and ginkgo if they are missing.
@@ -56,7 +56,7 @@ impl Kit {
             Images::All => "all",
             Images::Sample => "sample",
         };
-        if self.folder.join(format!("img/{set}.done")).is_file() {
+        if self.directory.join(format!("img/{set}.done")).is_file() {
             return Ok(());
         }
         setup::require(cfg!(target_arch = "x86_64"), "the conformance images can be built only on x86-64")?;
@@ -66,13 +66,17 @@ impl Kit {
 
     fn build(&self, script: &str, arguments: &[&str], output: &str) -> anyhow::Result<()> {
         tools::require_go(output)?;
-        println!("setup: building {output} into {}; this takes many minutes", self.folder.display());
-        run(command("nice").args(["-n", "10", "bash"]).arg(self.recipes.join(script)).arg(&self.folder).args(arguments))
+        println!("setup: building {output} into {}; this takes many minutes", self.directory.display());
+        run(command("nice")
+            .args(["-n", "10", "bash"])
+            .arg(self.recipes.join(script))
+            .arg(&self.directory)
+            .args(arguments))
     }
 
     /// The path of one of its binaries.
     pub(crate) fn program(&self, name: &str) -> PathBuf {
-        self.folder.join("bin").join(name)
+        self.directory.join("bin").join(name)
     }
 
     /// Serves the images at this address, on a free port.
@@ -82,7 +86,7 @@ impl Kit {
         drop(free);
         let program = self.recipes.join("registry.py");
         let mut registry = command("python3");
-        registry.arg(&program).arg(&self.folder).arg(address.to_string()).arg(at.port().to_string());
+        registry.arg(&program).arg(&self.directory).arg(address.to_string()).arg(at.port().to_string());
         let process = registry.stdin(Stdio::null()).spawn().with_context(|| program.display().to_string())?;
         let mut registry = Registry { process, url: format!("http://{at}") };
         let deadline = Instant::now() + STARTUP_TIMEOUT;
@@ -91,7 +95,7 @@ impl Kit {
                 bail!("{}: {status}", program.display());
             }
             if Instant::now() >= deadline {
-                bail!("{} does not serve after {} s", program.display(), STARTUP_TIMEOUT.as_secs());
+                bail!("{} is not ready after {} s", program.display(), STARTUP_TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -108,11 +112,11 @@ pub(crate) struct Registry {
 impl Registry {
     /// Configures containerd, in its `hosts` directory, to pull the images of `host` from this registry.
     pub(crate) fn stand_in_for(&self, host: &str, hosts: &Path) -> anyhow::Result<()> {
-        let folder = hosts.join(host);
-        fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+        let directory = hosts.join(host);
+        fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let url = &self.url;
         let text = format!("server = \"{url}\"\n\n[host.\"{url}\"]\ncapabilities = [\"pull\", \"resolve\"]\n");
-        fs::write(folder.join("hosts.toml"), text).with_context(|| folder.display().to_string())
+        fs::write(directory.join("hosts.toml"), text).with_context(|| directory.display().to_string())
     }
 }
 

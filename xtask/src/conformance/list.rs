@@ -79,8 +79,8 @@ pub(crate) fn table(run: &[&Test], passed: &BTreeSet<String>) -> String {
         if passed.contains(&test.name) {
             *good += 1;
         } else {
-            let why = test.features().map(|what| format!(" (needs {what})")).unwrap_or_default();
-            let _infallible = writeln!(text, "not passed{why}: {}", test.name);
+            let reason = test.features().map(|what| format!(" (needs {what})")).unwrap_or_default();
+            let _infallible = writeln!(text, "not passed{reason}: {}", test.name);
         }
     }
     for (group, (good, all)) in groups {

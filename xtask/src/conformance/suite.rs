@@ -33,40 +33,40 @@ impl Suite<'_> {
     /// # Errors
     /// The binaries exit without a report.
     pub(crate) fn run(&self, name: &str, tests: &[&Test], processes: u8) -> anyhow::Result<BTreeSet<String>> {
-        let folder = self.output.join(name);
+        let directory = self.output.join(name);
         // The previous run's report must not be mistaken for this one's.
-        match fs::remove_dir_all(&folder) {
-            Err(error) if error.kind() != ErrorKind::NotFound => bail!("{}: {error}", folder.display()),
+        match fs::remove_dir_all(&directory) {
+            Err(error) if error.kind() != ErrorKind::NotFound => bail!("{}: {error}", directory.display()),
             _ => {}
         }
-        fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-        let folder = folder.canonicalize().with_context(|| folder.display().to_string())?;
-        let log = fs::File::create(folder.join("log")).with_context(|| folder.display().to_string())?;
+        fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+        let directory = directory.canonicalize().with_context(|| directory.display().to_string())?;
+        let log = fs::File::create(directory.join("log")).with_context(|| directory.display().to_string())?;
         let names: Vec<String> = tests.iter().map(|test| regex_escape(&test.name)).collect();
-        println!("conformance: {} tests; log: {}", tests.len(), folder.join("log").display());
+        println!("conformance: {} tests; log: {}", tests.len(), directory.join("log").display());
 
         let mut ginkgo = command(self.kit.program("ginkgo"));
         ginkgo.args(["--no-color", "--timeout=3h", "--json-report=report.json"]);
         ginkgo.arg(format!("--procs={processes}")).arg(format!("--focus=({})$", names.join("|")));
-        ginkgo.arg("--output-dir").arg(&folder).arg(self.kit.program("e2e.test")).arg("--");
+        ginkgo.arg("--output-dir").arg(&directory).arg(self.kit.program("e2e.test")).arg("--");
         ginkgo.arg("--provider=skeleton").arg(format!("--kubeconfig={}", self.kubeconfig.display()));
         // One test copies this file into a Pod, so it must not be a link.
         let kubectl = paths::tool("kubectl").canonicalize().context("kubectl")?;
         ginkgo.arg(format!("--kubectl-path={}", kubectl.display()));
-        ginkgo.arg(format!("--e2e-output-dir={}", folder.display()));
+        ginkgo.arg(format!("--e2e-output-dir={}", directory.display()));
         // Without this the suite aborts if there are no nodes, and tests that need two skip themselves.
         let nodes = if tests.iter().any(|test| test.needs("nodes")) { nodes::COUNT } else { 0 };
         ginkgo.arg(format!("--num-nodes={nodes}"));
         // The exit code shows only whether all passed. The report shows which did.
         let status = ginkgo.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status().context("ginkgo")?;
-        let report = folder.join("report.json");
+        let report = directory.join("report.json");
         let Ok(file) = fs::File::open(&report) else {
-            bail!("ginkgo wrote no report ({status}); it said why in {}", folder.join("log").display());
+            bail!("ginkgo wrote no report ({status}); see {}", directory.join("log").display());
         };
         let report: Value = serde_json::from_reader(BufReader::new(file)).context("report.json")?;
         let results = results(&report);
-        for (name, why) in results.iter().filter_map(|(name, result)| Some((name, result.as_ref().err()?))) {
-            println!("failed: {name}\n    {why}");
+        for (name, reason) in results.iter().filter_map(|(name, result)| Some((name, result.as_ref().err()?))) {
+            println!("failed: {name}\n    {reason}");
         }
         Ok(results.into_iter().filter_map(|(name, result)| result.is_ok().then_some(name)).collect())
     }
@@ -123,13 +123,13 @@ mod tests {
             spec("It", "fails [Conformance]", "timedout"),
             spec("SynchronizedAfterSuite", "", "failed"),
         ]}]);
-        let why = |state: &str| Err(format!("{state}: expected a Pod"));
+        let reason = |state: &str| Err(format!("{state}: expected a Pod"));
         assert_eq!(
             results(&report),
             [
                 ("[sig-cli] Kubectl client works [Conformance]".to_owned(), Ok(())),
-                ("[sig-cli] Kubectl client fails [Conformance]".to_owned(), why("timedout")),
-                ("SynchronizedAfterSuite".to_owned(), why("failed")),
+                ("[sig-cli] Kubectl client fails [Conformance]".to_owned(), reason("timedout")),
+                ("SynchronizedAfterSuite".to_owned(), reason("failed")),
             ]
         );
     }

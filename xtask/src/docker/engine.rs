@@ -34,7 +34,7 @@ pub(crate) enum Network {
 /// A running Docker Engine. It stops when dropped.
 pub(crate) struct Engine {
     process: Child,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     network: Network,
 }
 
@@ -49,8 +49,8 @@ impl Engine {
     /// # Errors
     /// It does not start serving in time. The error includes the end of its log.
     pub(crate) fn start(network: Network) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let at = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir()?;
+        let at = |name: &str| directory.path().join(name);
         let plugins = at("config/cli-plugins");
         fs::create_dir_all(&plugins)?;
         symlink(tools::COMPOSE.path(), plugins.join("docker-compose"))?;
@@ -66,22 +66,22 @@ impl Engine {
             }
         };
         command
-            .arg(format!("--host={}", address(folder.path())))
+            .arg(format!("--host={}", address(directory.path())))
             .arg(format!("--data-root={}", paths::cache().join("docker").display()))
             .arg(format!("--exec-root={}", at("exec").display()))
             .arg(format!("--pidfile={}", at("pid").display()))
-            .env("PATH", search_path(folder.path())?)
+            .env("PATH", search_path(directory.path())?)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
         let process = command.spawn().with_context(|| format!("cannot run {command:?}"))?;
-        let mut engine = Self { process, folder, network };
+        let mut engine = Self { process, directory, network };
         let deadline = Instant::now() + TIMEOUT;
-        while !engine.docker().arg("version").output().is_ok_and(|answer| answer.status.success()) {
+        while !engine.docker().arg("version").output().is_ok_and(|output| output.status.success()) {
             if engine.process.try_wait()?.is_some() || Instant::now() >= deadline {
-                let log = fs::read_to_string(engine.folder.path().join("log")).unwrap_or_default();
+                let log = fs::read_to_string(engine.directory.path().join("log")).unwrap_or_default();
                 let end = log.lines().rev().take(8).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>();
-                bail!("the Docker Engine does not serve:\n{}", end.join("\n"));
+                bail!("the Docker Engine did not become ready:\n{}", end.join("\n"));
             }
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -99,8 +99,8 @@ impl Engine {
                 inside
             }
         };
-        inside.env("DOCKER_HOST", address(self.folder.path()));
-        inside.env("DOCKER_CONFIG", self.folder.path().join("config")).env("DOCKER", self::program());
+        inside.env("DOCKER_HOST", address(self.directory.path()));
+        inside.env("DOCKER_CONFIG", self.directory.path().join("config")).env("DOCKER", self::program());
         inside
     }
 
@@ -134,8 +134,9 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        let asked = Command::new("kill").arg(self.first()).status();
-        let deadline = Instant::now() + if asked.is_ok_and(|asked| asked.success()) { TIMEOUT } else { Duration::ZERO };
+        let signalled = Command::new("kill").arg(self.first()).status();
+        let deadline = Instant::now()
+            + if signalled.is_ok_and(|signalled| signalled.success()) { TIMEOUT } else { Duration::ZERO };
         while matches!(self.process.try_wait(), Ok(None)) {
             if Instant::now() >= deadline {
                 // A failure cannot be handled here.
@@ -148,27 +149,30 @@ impl Drop for Engine {
     }
 }
 
-fn address(folder: &Path) -> String {
-    format!("unix://{}", folder.join("docker.sock").display())
+fn address(directory: &Path) -> String {
+    format!("unix://{}", directory.join("docker.sock").display())
 }
 
 /// The engine's PATH, including the sbin directories. Where root may not raise resource limits, it starts with a `runc`
 /// wrapper that does not raise them.
-fn search_path(folder: &Path) -> anyhow::Result<String> {
-    let mut folders = vec![std::env::var("PATH").unwrap_or_default(), "/usr/sbin:/sbin".to_owned()];
+fn search_path(directory: &Path) -> anyhow::Result<String> {
+    let mut directories = vec![std::env::var("PATH").unwrap_or_default(), "/usr/sbin:/sbin".to_owned()];
     if !may_raise_limits()? {
-        let place = folder.join("bin");
-        fs::create_dir(&place)?;
-        let runc: PathBuf = place.join("runc");
+        let bin_dir = directory.join("bin");
+        fs::create_dir(&bin_dir)?;
+        let runc: PathBuf = bin_dir.join("runc");
         fs::write(&runc, include_str!("runc.sh"))?;
         fs::set_permissions(&runc, fs::Permissions::from_mode(0o755))?;
-        folders.insert(0, place.display().to_string());
+        directories.insert(0, bin_dir.display().to_string());
     }
-    Ok(folders.join(":"))
+    Ok(directories.join(":"))
 }
 
 fn may_raise_limits() -> anyhow::Result<bool> {
     let status = fs::read_to_string("/proc/self/status").context("/proc/self/status")?;
-    let set = status.lines().find_map(|line| line.strip_prefix("CapEff:")).context("no capabilities are told")?;
+    let set = status
+        .lines()
+        .find_map(|line| line.strip_prefix("CapEff:"))
+        .context("the process status lists no capabilities")?;
     Ok(u64::from_str_radix(set.trim(), 16)? & SYS_RESOURCE != 0)
 }

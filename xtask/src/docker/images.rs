@@ -37,8 +37,8 @@ pub(crate) fn make(engine: &Engine) -> anyhow::Result<()> {
 
 /// Builds the images in the engine that the docker CLI connects to.
 pub(crate) fn make_for_user() -> anyhow::Result<()> {
-    if !command(program()).arg("version").output().is_ok_and(|answer| answer.status.success()) {
-        bail!("no Docker Engine answers: start one, or use one of ours: cargo xtask engine bash");
+    if !command(program()).arg("version").output().is_ok_and(|output| output.status.success()) {
+        bail!("no Docker Engine is reachable: start one, or run a private one with: cargo xtask engine bash");
     }
     all(&|| command(program()))
 }
@@ -52,10 +52,10 @@ fn all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     let config = output(docker().args(["compose", "--file"]).arg(&file).args(["config", "--format=json"]))?;
     let config: Value = serde_json::from_str(&config).context("docker compose config")?;
     let services = config["services"].as_object().context("no services")?;
-    let mut made = BTreeSet::new();
+    let mut built = BTreeSet::new();
     for (service, its) in services {
         let image = its["image"].as_str().with_context(|| format!("{service} has no image"))?;
-        if !made.insert(image) {
+        if !built.insert(image) {
             continue;
         }
         // Only one of the services that share an image builds it.
@@ -101,7 +101,7 @@ pub(super) fn dockerfile_base(name: &str) -> anyhow::Result<String> {
 fn stand_in(image: &str) -> anyhow::Result<&'static str> {
     let repository = image.rsplit_once(':').map_or(image, |(repository, _)| repository);
     let found = STAND_INS.iter().find(|(name, _)| *name == repository).map(|(_, target)| *target);
-    found.with_context(|| format!("nothing stands in for {image}: images/stand-ins/Dockerfile"))
+    found.with_context(|| format!("no stand-in for {image} in images/stand-ins/Dockerfile"))
 }
 
 /// Fills the build context with the binaries that are already built.
@@ -109,7 +109,7 @@ fn stage(context: &Path) -> anyhow::Result<()> {
     let bin = context.join("bin");
     let _absent = fs::remove_dir_all(context);
     fs::create_dir_all(&bin).with_context(|| bin.display().to_string())?;
-    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::TESTED.folder().join("trireme")))?;
+    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::TESTED.directory().join("trireme")))?;
     fs::copy(paths::root().join("images/stand-ins/postgres.sh"), context.join("postgres.sh"))?;
     let kubectl = output(command("sh").args(["-c", "command -v kubectl"]))?;
     let tools = tools::CONTAINERD.iter().chain([&tools::CRICTL, &tools::JAEGER]).map(tools::GoProgram::path);
@@ -122,8 +122,8 @@ pub(super) fn base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
         return Ok(());
     }
     println!("images: {BASE}");
-    let folder = tempfile::tempdir()?;
-    let (root, archive) = (folder.path().join("root"), folder.path().join("root.tar"));
+    let directory = tempfile::tempdir()?;
+    let (root, archive) = (directory.path().join("root"), directory.path().join("root.tar"));
     output(command("debootstrap").args(["--variant=minbase", "bookworm"]).arg(&root))?;
     // As in Debian's official images, packages do not start their services on installation, and apt keeps no cache.
     let policy = root.join("usr/sbin/policy-rc.d");

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Stands before runc where root lacks CAP_SYS_RESOURCE: a container that is to have every capability, or a score below zero for
-# the kernel's choice of whom to kill, would not start. Both are taken out of what runc reads.
+# Wraps runc where root lacks CAP_SYS_RESOURCE: a container with all capabilities or a negative OOM score adjustment
+# would not start, so both are removed from runc's configuration.
 last=
 for word in "$@"; do
     case $last in

@@ -21,7 +21,7 @@ const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGrou
 pub(super) fn replay(upstream: &Path, options: &Options) -> anyhow::Result<()> {
     // A separate server: the exchanges add custom resources, which would show in the documents.
     let cluster = api_server()?;
-    let file = cluster.folder().join("documents.jsonl");
+    let file = cluster.directory().join("documents.jsonl");
     let cases = cases(&upstream.join("documents"))?;
     let mut text = fs::File::create(&file).with_context(|| file.display().to_string())?;
     for case in cases.values() {
@@ -49,9 +49,9 @@ fn check_reasons(cases: &BTreeMap<String, Value>, results: &Results) -> anyhow::
 }
 
 /// An exchange for each document, keyed by name.
-fn cases(folder: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
+fn cases(directory: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
     let read = |name: &str| -> anyhow::Result<Value> {
-        let file = folder.join(name);
+        let file = directory.join(name);
         let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
         Ok(serde_json::from_str(&text)?)
     };
@@ -65,8 +65,8 @@ fn cases(folder: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
     }
     known.insert("root".to_owned(), "/".to_owned());
     let mut cases = BTreeMap::new();
-    for file in files(folder)? {
-        let name = file.strip_prefix(folder)?.with_extension("").display().to_string();
+    for file in files(directory)? {
+        let name = file.strip_prefix(directory)?.with_extension("").display().to_string();
         let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
         let (base, form) = ["aggregated-v2", "verbose"]
             .iter()
@@ -86,9 +86,9 @@ fn cases(folder: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
 }
 
 /// The files in a directory, recursively.
-fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn files(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+    for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
         let path = entry?.path();
         if path.is_dir() {
             files.extend(self::files(&path)?);

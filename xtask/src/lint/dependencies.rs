@@ -20,10 +20,10 @@ pub(super) fn check() -> anyhow::Result<()> {
     let mut found = Vec::new();
     let mut used = BTreeSet::new();
     for member in members(&workspace) {
-        let folder = paths::root().join(member);
-        let manifest = read(folder.join("Cargo.toml"))?;
+        let directory = paths::root().join(member);
+        let manifest = read(directory.join("Cargo.toml"))?;
         let mut code = String::new();
-        collect(&folder, &mut code)?;
+        collect(&directory, &mut code)?;
         found.extend(unnamed(&manifest, &code).into_iter().map(|name| format!("{member}: no code names {name}")));
         used.extend(declared(&manifest).map(str::to_owned));
     }
@@ -71,8 +71,8 @@ fn members(workspace: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Appends the code under a directory, excluding comments and other packages.
-fn collect(folder: &Path, code: &mut String) -> anyhow::Result<()> {
-    for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+fn collect(directory: &Path, code: &mut String) -> anyhow::Result<()> {
+    for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
         let path = entry?.path();
         if path.is_dir() && !path.join("Cargo.toml").exists() && !path.ends_with("target") {
             collect(&path, code)?;

@@ -38,7 +38,7 @@ pub(super) fn prepare() -> anyhow::Result<()> {
 /// A command that runs the tests matching `filter`.
 pub(super) fn select(filter: &str) -> Command {
     let mut nextest = command(paths::tool("cargo-nextest"));
-    nextest.args(RUN).args(["-E", filter]).env("TRIREME_BIN", build::TESTED.folder());
+    nextest.args(RUN).args(["-E", filter]).env("TRIREME_BIN", build::TESTED.directory());
     // Tests run in their package's directory, so the path must be absolute.
     nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
     nextest
@@ -56,6 +56,6 @@ pub(super) fn compose(filter: &str, arguments: &[String]) -> anyhow::Result<()> 
     let engine = docker::with_images()?;
     let mut nextest = engine.command(paths::tool("cargo-nextest"));
     nextest.args(RUN).args(["--ignore-default-filter", "-E", &format!("{COMPOSE} and {filter}")]);
-    nextest.env("TRIREME_BIN", build::TESTED.folder());
+    nextest.env("TRIREME_BIN", build::TESTED.directory());
     run(nextest.args(arguments))
 }
