@@ -113,7 +113,9 @@ fn etcdctl_grows_one_member_to_three_and_removes_the_first() -> anyhow::Result<(
         ensure!(status[0]["Status"]["isLearner"] != true && third.row(&first)?[1] == "started", "{status}");
         Ok(())
     })?;
-    first.ok(&format!("member update {} --peer-urls={},http://127.0.0.1:1", third.row(&first)?[0], third.peer))?;
+    let alias = third.peer.replace("127.0.0.1", "localhost");
+    first.ok(&format!("member update {} --peer-urls={},{alias}", third.row(&first)?[0], third.peer))?;
+    ensure!(first.ok("member list")?.contains(&alias));
     first.ok(&format!("move-leader {}", second.row(&first)?[0]))?;
     let remove = format!("member remove {}", first.row(&second)?[0]);
     poll::until(&remove, LONG, || second.ok(&remove))?;

@@ -99,13 +99,13 @@ impl Maintenance for Api {
         let cluster_id = self.node.cluster_id();
         let (parts, stream) = mpsc::channel(4);
         tokio::task::spawn_blocking(move || {
-            let mut counter = Counter(0);
-            let meta = SnapshotMeta { snapshot_id: "backup".into(), ..Default::default() };
             // Serialize twice, first to get the length and then to send, so that only one chunk is in memory.
-            let total = match write_snapshot(&view.state, meta.clone(), cluster_id, &mut counter) {
-                Ok(total) => total,
+            let unpadded = match write_snapshot(&view.state, padded_meta(0), cluster_id, &mut Counter(0)) {
+                Ok(length) => length,
                 Err(error) => return drop(parts.blocking_send(Err(Status::internal(error.to_string())))),
             };
+            let padding = (SECTOR + DIGEST - unpadded % SECTOR) % SECTOR;
+            let (total, meta) = (unpadded + padding, padded_meta(padding));
             let sender = PartSender { header, parts: parts.clone(), left: total, part: Vec::with_capacity(PART) };
             if let Err(error) = write_snapshot(&view.state, meta, cluster_id, sender) {
                 let _ = parts.blocking_send(Err(Status::internal(error.to_string())));
@@ -143,6 +143,11 @@ impl Maintenance for Api {
     }
 }
 
+/// The ID starts at 128 bytes, from where padding no longer changes the size of its Protobuf length.
+fn padded_meta(padding: u64) -> SnapshotMeta {
+    SnapshotMeta { snapshot_id: format!("{:1$}", "backup", 128 + padding as usize), ..Default::default() }
+}
+
 async fn hashed(view: std::sync::Arc<crate::raft::View>, revision: i64) -> Result<(u32, i64), Error> {
     let hash = tokio::task::spawn_blocking(move || view.state.hash(revision));
     hash.await?
@@ -150,6 +155,9 @@ async fn hashed(view: std::sync::Arc<crate::raft::View>, revision: i64) -> Resul
 
 /// Bytes of a snapshot in one message.
 const PART: usize = 256 << 10;
+/// etcdctl saves a snapshot only if it consists of whole sectors and a SHA-256.
+const SECTOR: u64 = 512;
+const DIGEST: u64 = 32;
 
 struct Counter(u64);
 

@@ -20,6 +20,7 @@ async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
     while let Some(part) = parts.message().await.unwrap() {
         snapshot.extend_from_slice(&part.blob);
     }
+    assert_eq!(snapshot.len() % 512, 32, "etcdctl requires it");
     let lost = client.put("k/lost", "x").await.unwrap();
 
     let seed = Seed::read(&mut snapshot.as_slice(), 1000).unwrap();
