@@ -9,9 +9,13 @@ use crate::stack::Stack;
 
 const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
 /// The test's engine has its own client. Spans and history arrive shortly after a change, which a reader never notices.
+/// With cgroup v1, runc can fail to freeze a container whose processes are forking.
 const PRELUDE: &str = r#"set -eu
 docker() {
     case "$*" in *"trireme trace"* | *"trireme history"*) sleep 5 ;; esac
+    if [ "$1" = pause ]; then
+        for _ in $(seq 20); do command "${DOCKER:-docker}" "$@" && return; sleep 2; done
+    fi
     command "${DOCKER:-docker}" "$@" </dev/null
 }
 "#;
@@ -32,7 +36,8 @@ fn the_tutorial_works_as_written() -> anyhow::Result<()> {
     let _ = stack.compose(&["unpause"]);
 
     let printed = String::from_utf8(output.stdout)?;
-    ensure!(output.status.success(), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}\n{printed}\n{errors}", errors.lines().last().unwrap_or_default());
     for expected in lines("text") {
         let pattern = expected.split('…').map(|part| regex::escape(part.trim())).collect::<Vec<_>>().join(".*");
         ensure!(Regex::new(&pattern)?.is_match(&printed), "no line like {expected:?} in:\n{printed}");
