@@ -24,6 +24,10 @@ pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_judged_soon) \
     or test(=trace::a_hop_that_loses_the_cause_is_noticed) \
     or test(=faults::nothing_acknowledged_is_lost_whoever_dies) \
     or test(=backup::a_backup_is_restored_into_new_volumes) \
+    or test(=helm_chart::a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback) \
+    or test(=helm_chart::machines_join_a_hosted_cluster) \
+    or test(=join::joined_machines_work_through_rotations_of_their_certificates) \
+    or test(=overload::starting_200_pods_at_once_loses_no_lease_and_fails_no_request) \
     or test(=life::down_and_up_keeps_everything))";
 
 const RUN: [&str; 6] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--no-tests=fail"];
