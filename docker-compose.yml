@@ -11,7 +11,7 @@ x-service: &service
   security_opt: ["no-new-privileges:true"]
   environment: &environment
     TRIREME_OTLP_ENDPOINT: http://jaeger:4317
-  # Built here if missing, never looked for in a registry.
+  # Built locally if missing, never pulled.
   pull_policy: never
 
 x-health: &health
@@ -105,7 +105,7 @@ services:
 
   store-1:
     <<: *store
-    # For all three: built once each, they would race for the name.
+    # Builds the image for all three members. Separate builds would race for the tag.
     build:
       target: store
     hostname: store-1
@@ -119,7 +119,7 @@ services:
     hostname: store-3
     volumes: ["store-3:/var/lib/trireme", "pki-store-3:/pki:ro"]
 
-  # The watch event bus. Store members publish, API servers listen, and nobody else gets on it.
+  # The watch event bus. Store members publish, API servers subscribe, and no other client is authorized.
   nats:
     image: nats:2.12.1-alpine
     cpu_shares: *priority
@@ -198,7 +198,7 @@ services:
         limits:
           memory: 1g
 
-  # One address for all API servers, and the way from the host to the published node ports.
+  # Load-balances the API servers, and forwards the published node ports from the host.
   balancer:
     image: haproxy:3.2.26-alpine
     cpu_shares: *priority
@@ -207,7 +207,7 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    # The image's own asks it to wait for its clients, whose watches do not end.
+    # The image's default stop signal waits for clients to disconnect, which watches never do.
     stop_signal: SIGTERM
     # `z` relabels the file for SELinux, which `configs` does not.
     volumes: ["./images/balancer/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z"]
@@ -273,7 +273,7 @@ services:
         limits:
           memory: 512m
 
-  # The cluster's DNS. It tells the cluster where it is; Pods find it at 10.96.0.10.
+  # The cluster's DNS. It registers its own endpoint, and Pods reach it at 10.96.0.10.
   dns:
     <<: *service
     image: trireme.local/dns:0.1.0
@@ -330,7 +330,7 @@ services:
     image: trireme.local/cloud-controller:0.1.0
     build:
       target: cloud-controller
-    # It is the router of the load balancers' addresses, in its own network namespace. Docker grants capabilities to root only.
+    # It routes the load balancers' addresses, in its own network namespace. Docker grants capabilities to root only.
     user: root
     cap_add: [NET_ADMIN, DAC_READ_SEARCH]
     sysctls:
@@ -417,7 +417,7 @@ services:
         limits:
           memory: 1g
 
-  # A machine of the cluster, with a containerd of its own: docker compose up --detach --scale node=3
+  # A node, with its own containerd: docker compose up --detach --scale node=3
   node:
     image: trireme.local/node:0.1.0
     build:
@@ -451,7 +451,7 @@ services:
       - /lib/modules:/lib/modules:ro
       - ${TRIREME_REGISTRY_HOSTS:-./images/node/certs.d}:/etc/containerd/certs.d:ro
       - ${TRIREME_CA_CERTIFICATES:-./images/node/ca-certificates}:/usr/local/share/ca-certificates:ro
-    # At most 10 s for each: services, containers that are asked to end, containerd; and 20 s to take the Pods' networks away.
+    # Allows 10 s each for the services, the containers and containerd to stop, and 20 s to tear down the Pods' networks.
     stop_grace_period: 50s
     healthcheck:
       <<: *health
@@ -547,8 +547,8 @@ services:
     command: [/backups, "--every=${TRIREME_BACKUP_EVERY:-1h}", "--keep=${TRIREME_BACKUP_KEEP:-24}"]
     volumes: ["pki:/pki:ro", "${TRIREME_BACKUP_DIR:-./backups}:/backups:z"]
 
-# Nodes have the addresses of x.x.255.0/27, whichever container they live in, and Pods those of x.x.128.0/18, for which their nodes
-# answer: so API servers reach them without a route. Docker gives out the lower half.
+# Nodes have fixed addresses in x.x.255.0/27, whichever container runs them. Pods use x.x.128.0/18, and their nodes answer ARP for
+# them, so API servers reach them without a route. Docker allocates from the lower half of the subnet.
 networks:
   default:
     driver_opts:
@@ -566,7 +566,7 @@ volumes:
   instances:
   traces:
   postgres:
-  # Authorities and the administrator's kubeconfig. Only `pki` and the backup services see it.
+  # The CAs and the administrator's kubeconfig. Only `pki` and the backup services mount it.
   pki:
   pki-store-1:
   pki-store-2:

@@ -69,7 +69,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Starts a cluster on this host, or the processes of it that are not running.
+    /// Starts a cluster on this host, or restarts its stopped processes.
     Up(up::Options),
     /// Shows the health of a cluster's processes and nodes.
     Status(status::Options),

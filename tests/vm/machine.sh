@@ -28,12 +28,12 @@ build() {
   echo vm > "$root/etc/hostname"
   printf '127.0.0.1 localhost\n127.0.1.1 vm\n::1 localhost\n' > "$root/etc/hosts"
   printf '/dev/vda / ext4 defaults 0 0\nshare /share 9p trans=virtio,msize=512000 0 0\n' > "$root/etc/fstab"
-  # A restricted network's DHCP names no gateway and no name server. Users have both, though here neither answers.
+  # A restricted network's DHCP names no gateway and no name server. Real hosts have both, though here neither responds.
   printf '[Match]\nName=en*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\nDNS=10.0.2.3\n' > "$root/etc/systemd/network/en.network"
   ln -sf ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
   chroot "$root" systemctl --quiet enable systemd-networkd systemd-resolved 2>/dev/null
   chroot "$root" systemctl --quiet disable docker-registry nats-server 2>/dev/null
-  # On a busy host the boot takes longer than systemd waits by itself.
+  # On a busy host the boot takes longer than systemd waits by default.
   printf 'DefaultTimeoutStartSec=600\nDefaultDeviceTimeoutSec=600\n' >> "$root/etc/systemd/system.conf"
 
   cp "$root"/boot/vmlinuz-* kernel && cp "$root"/boot/initrd.img-* initrd
@@ -47,7 +47,7 @@ build() {
 start() {
   [ -f changes.qcow2 ] || qemu-img create -q -f qcow2 -F raw -b disk.raw changes.qcow2
   echo "${VM_PORT:-2222}" > port
-  # With one CPU its clock counts instructions, 2 ns each: a busy host makes it slow, but none of its time limits run out.
+  # With one CPU its clock counts instructions, 2 ns each: a busy host makes it slow, but none of its timeouts expire.
   local cpus=(-icount shift=1)
   [ "${VM_CPUS:-1}" = 1 ] || cpus=(-smp "$VM_CPUS")
   local cheap='mitigations=off norandmaps init_on_alloc=0 nowatchdog' # these features are slow in an emulator

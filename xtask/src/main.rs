@@ -93,7 +93,7 @@ enum Command {
     Golden(golden::Options),
     /// Run the Kubernetes conformance tests and check the pass list.
     Conformance(conformance::Options),
-    /// Benchmark the release build: `node`, `workers`, `tracing` or `api` (root); see `bench --help`.
+    /// Benchmark the release build: `node`, `workers`, `tracing`, `recorder` or `api` (root); see `bench --help`.
     #[command(disable_help_flag = true, visible_alias = "figures")]
     Bench {
         /// The benchmark and its options.
@@ -102,7 +102,7 @@ enum Command {
     },
     /// Fuzz the parsers of request bodies, patches, selectors and CEL expressions.
     Fuzz(fuzz::Options),
-    /// Regenerate crates/kinds/facts.txt from the Kubernetes Go modules.
+    /// Regenerate the built-in kinds' schema table, crates/kinds/facts.txt, from the Kubernetes Go modules.
     Facts,
     /// Build the release archive and print its path.
     Dist,

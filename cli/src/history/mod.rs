@@ -28,10 +28,10 @@ pub(crate) struct Options {
     /// How many of the latest changes to list; 0 lists all.
     #[arg(long, value_name = "N", default_value_t = 50)]
     limit: usize,
-    /// Leave out changes of nothing but the status.
+    /// Omit status-only changes.
     #[arg(long)]
     skip_status: bool,
-    /// The resource's definition has been deleted, and it had no namespace.
+    /// Treat the resource as cluster-scoped. Needed only if its CustomResourceDefinition has been deleted.
     #[arg(long, conflicts_with = "namespace")]
     cluster_scoped: bool,
     /// Output format. With `--at`, text is YAML.

@@ -54,10 +54,10 @@ pub(crate) struct Options {
     /// Directory with the keys and kubeconfigs from `trireme pki --node-pool`.
     #[arg(long, default_value = "/pki")]
     pki: PathBuf,
-    /// The API server's gRPC endpoint, such as `https://api:6444`; without it, the kubeconfigs' server.
+    /// The API server's gRPC endpoint, such as `https://api:6444`; without it, the kubeconfigs' server is used.
     #[arg(long)]
     resources_endpoint: Option<String>,
-    /// The cloud-controller's inventory. The node is listed there until it is stopped, and waits to be initialized.
+    /// The cloud-controller's --instances-dir. The node is listed there while it runs, and waits to be initialized.
     #[arg(long, value_name = "DIR")]
     instances_dir: Option<PathBuf>,
     /// Mount the kubelet's root directory at this path. CSI drivers expect it at /var/lib/kubelet.

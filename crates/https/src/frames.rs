@@ -147,7 +147,7 @@ impl Frames {
     }
 }
 
-// === impl Place ===
+// === impl Position ===
 
 impl Position {
     fn at_boundary(&self) -> bool {

@@ -48,7 +48,7 @@ impl Spdy {
     }
 }
 
-// === impl Heard ===
+// === impl Inspected ===
 
 impl<S> Inspected<S> {
     /// Inspects the first head if `inspecting`, for HTTP/1.1. `frames` tracks the output.

@@ -71,7 +71,7 @@ pub enum Error {
     Lost(#[from] hyper::Error),
 }
 
-// === impl Gate ===
+// === impl RateLimiter ===
 
 impl RateLimiter {
     fn new(pace: Pace) -> Self {

@@ -32,7 +32,7 @@ Flags that several services share, and the volumes that they refer to.
 - --authentication-skip-lookup=true
 {{- end }}
 
-{{/* Takes ($, "STEM"), the stem of the client certificate for the bundled server. */}}
+{{/* Takes ($, "STEM"): the file name, without extension, of the client certificate for the bundled server. */}}
 {{- define "trireme.natsFlags" -}}
 {{- $root := first . }}
 {{- $external := $root.Values.nats.external }}

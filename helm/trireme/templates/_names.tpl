@@ -32,7 +32,7 @@ labels:
   {{- include "trireme.labels" . | nindent 2 }}
 {{- end }}
 
-{{/* The domain below which each store member has its Pod's name. */}}
+{{/* The DNS domain of the store members' Pods. */}}
 {{- define "trireme.storeDomain" -}}
 {{ include "trireme.fullname" . }}-store.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}

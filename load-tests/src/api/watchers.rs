@@ -38,7 +38,7 @@ struct Received {
     evenly: Notify,
 }
 
-// === impl Audience ===
+// === impl Watchers ===
 
 impl Watchers {
     /// Opens `size` watches of `path`. Each starts with an event for every existing object.

@@ -12,10 +12,10 @@ use trireme_testkit::{Cluster, Options as Up};
 /// The size of the benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Turns of writing for each of the two clusters.
+    /// Number of write rounds for each of the two clusters.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Length of a turn.
+    /// Duration of a round, in seconds.
     #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// Concurrent writers.

@@ -236,7 +236,7 @@ pub struct Config {
     /// Bus connection flags.
     #[command(flatten)]
     pub(crate) bus: BusArgs,
-    /// Maximum age of a write whose trace a reaction still joins.
+    /// Maximum age of a write whose trace is continued; work caused by an older write starts a new trace.
     #[arg(long, default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
 

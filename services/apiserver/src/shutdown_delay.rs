@@ -19,7 +19,7 @@ pub(crate) struct ShutdownDelay {
     pub(crate) service: Context,
 }
 
-// === impl Lasting ===
+// === impl ShutdownDelay ===
 
 impl ShutdownDelay {
     /// Derives the context from the process's own.

@@ -407,7 +407,7 @@ impl Drop for Cluster {
     }
 }
 
-// === impl Answer ===
+// === impl TestResponse ===
 
 impl TestResponse {
     pub(crate) fn json(&self) -> Value {

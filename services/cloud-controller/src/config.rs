@@ -11,7 +11,7 @@ use trireme_machinery::cidr::Cidr;
 use trireme_service::args::parse_duration;
 use trireme_service::{CommonArgs, ServingArgs};
 
-/// Provides load balancers for Services, and keeps Nodes in step with their instances.
+/// Provides load balancers for Services, and syncs Nodes with their cloud instances.
 #[derive(Debug, Parser)]
 #[command(name = "trireme-cloud-controller", version)]
 pub(crate) struct Args {
@@ -37,7 +37,7 @@ pub(crate) struct Args {
     /// Range of all Pod CIDRs; routes outside it are left alone
     #[arg(long, value_name = "CIDR", required_if_eq("configure_cloud_routes", "true"))]
     pub(crate) cluster_cidr: Option<Cidr>,
-    /// The provider
+    /// The cloud provider
     #[arg(long, value_name = "NAME")]
     pub(crate) cloud_provider: ProviderName,
     #[command(flatten)]
@@ -73,7 +73,7 @@ pub(crate) struct LocalArgs {
     /// rules, so use it in a network namespace of its own
     #[arg(long, value_name = "NAME", requires = "load_balancer_pool", value_parser = parse_interface)]
     pub(crate) load_balancer_interface: Option<String>,
-    /// Forward TCP connections from a local address to the load balancer that has a port, such as 80=127.0.0.1:8080
+    /// Publish a load balancer's TCP port at a local address, as PORT=ADDRESS, such as 80=127.0.0.1:8080
     #[arg(long, value_name = "PORT=ADDRESS,…", value_delimiter = ',', requires = "load_balancer_pool",
         value_parser = parse_published_port)]
     pub(crate) publish: Vec<PublishedPort>,

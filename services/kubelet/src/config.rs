@@ -96,7 +96,7 @@ pub struct Config {
     pub reserved: Vec<(String, String)>,
     /// The hard eviction thresholds.
     pub thresholds: Thresholds,
-    /// How long a pressure condition outlasts its cause.
+    /// How long a pressure condition remains after the pressure ends.
     pub pressure_period: Duration,
     /// Sysctls that Pods may set besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<String>,

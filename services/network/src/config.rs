@@ -58,10 +58,10 @@ pub struct Args {
     /// Interval between full reconciliations.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) sync_period: Duration,
-    /// Maximum age of a write whose trace a reaction still joins.
+    /// Maximum age of a write whose trace is continued; work caused by an older write starts a new trace.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
-    /// Remove the network and its Pods' leftovers, and exit.
+    /// Remove the node's Pod network, with its rules and allocated addresses, and exit.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) cleanup: bool,
 }

@@ -33,7 +33,7 @@ pub struct Args {
     /// Comma-separated Pod CIDRs. Traffic to a cluster IP from any other address is masqueraded.
     #[arg(long, value_name = "CIDRS", value_delimiter = ',')]
     pub(crate) cluster_cidr: Vec<String>,
-    /// Addresses of this node that serve node ports: CIDRs by comma, "primary" for the Node's own addresses, or "all"
+    /// Addresses that serve node ports: comma-separated CIDRs, "primary" for the Node's own addresses, or "all"
     /// [default: primary; with --proxy-mode=iptables all]
     #[arg(long, value_name = "CIDRS", value_delimiter = ',')]
     pub(crate) nodeport_addresses: Vec<String>,
@@ -55,7 +55,7 @@ pub struct Args {
     /// Distinguishes proxies that share a network namespace; it determines the names of the table and the chains.
     #[arg(long, value_name = "SUFFIX", default_value = "")]
     pub(crate) table_suffix: String,
-    /// Maximum age of a write whose trace a reaction still joins.
+    /// Maximum age of a write whose trace is continued; work caused by an older write starts a new trace.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
     /// Remove the rules of both modes and exit.

@@ -33,7 +33,7 @@ pub(crate) struct Options {
     /// Replay only the cases whose name matches this regular expression.
     #[arg(long, value_name = "REGEX", requires = "only")]
     filter: Option<String>,
-    /// Number of situations to run concurrently [default: 8].
+    /// Number of situations (controller and scheduler scenarios) to run concurrently [default: 8].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     jobs: Option<u8>,
     /// Number of controller workers to run the situations against [default: 4].

@@ -17,7 +17,7 @@ use super::record::Keys;
 /// A way to acquire, renew and release leases.
 #[async_trait::async_trait]
 pub(super) trait Protocol: Send + 'static {
-    /// Makes the requests that `trigger` calls for, and publishes the resulting holdings.
+    /// Makes the requests that `trigger` calls for, and publishes which shards are now held.
     async fn step(&mut self, trigger: Trigger);
     /// Waits until the next step is due.
     fn next_trigger(&self) -> BoxFuture<'static, Trigger>;
@@ -27,7 +27,7 @@ pub(super) trait Protocol: Send + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, actix::Message)]
 #[rtype(result = "()")]
 pub(super) enum Trigger {
-    /// The records should be read again, because the interval has passed or a write was fenced off.
+    /// The Leases should be read again, because the interval has passed or a write was fenced off.
     Poll,
     /// The work in a shard that is being handed over has finished.
     Drained,

@@ -84,7 +84,7 @@ impl ImagePolicyWebhook {
     }
 }
 
-// === impl Judge ===
+// === impl ImageBackend ===
 
 impl ImageBackend {
     fn new(settings: &Settings, clients: &Clients) -> Result<Self, String> {

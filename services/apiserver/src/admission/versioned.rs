@@ -41,7 +41,7 @@ pub(crate) struct Versions {
 #[derive(Debug, Default)]
 struct Known(Mutex<Vec<(GroupVersionKind, Arc<Value>)>>);
 
-// === impl Seen ===
+// === impl VersionedObjects ===
 
 impl<'a> VersionedObjects<'a> {
     /// The objects in the version of the matching rule.
@@ -67,7 +67,7 @@ impl<'a> VersionedObjects<'a> {
     }
 }
 
-// === impl Shown ===
+// === impl VersionedObject ===
 
 impl Deref for VersionedObject<'_> {
     type Target = Value;

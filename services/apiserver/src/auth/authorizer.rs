@@ -144,7 +144,7 @@ impl Authorizer {
     }
 }
 
-// === impl Judge ===
+// === impl Decider ===
 
 impl Decider {
     /// The RBAC authorizer, for rule resolution in escalation checks.

@@ -54,7 +54,7 @@ pub(crate) fn build(args: &AuthorizationArgs, dependencies: Dependencies, tasks:
     Ok(authorizer)
 }
 
-// === impl Materials ===
+// === impl Dependencies ===
 
 impl Dependencies {
     fn chain(&self, configuration: &Configuration) -> Result<Vec<Link>, String> {
@@ -73,7 +73,7 @@ impl Dependencies {
     }
 }
 
-// === impl Following ===
+// === impl Reloader ===
 
 impl Reloader {
     fn new(path: PathBuf, dependencies: Dependencies) -> Result<Self, Error> {

@@ -200,7 +200,7 @@ impl Hook {
     }
 }
 
-// === impl Length ===
+// === impl Nanoseconds ===
 
 impl Nanoseconds {
     /// Converts to a `Duration`. Negative values become zero.

@@ -50,7 +50,7 @@ struct Waiting<'a> {
     result: Arc<OnceCell<AuthResult>>,
 }
 
-// === impl Remembered ===
+// === impl CachedAuthenticator ===
 
 impl CachedAuthenticator {
     /// Caches accepted tokens for `good` and unknown tokens for `bad`.

@@ -73,7 +73,7 @@ impl Stage {
     }
 }
 
-// === impl Terms ===
+// === impl AuditSettings ===
 
 impl AuditSettings {
     /// Whether there is an event at this stage.
@@ -90,7 +90,7 @@ impl AuditSettings {
 /// A drop guard that audits the end of a long-running response, or of a request that got no response.
 pub(crate) struct AuditGuard(Option<Box<dyn FnOnce() + Send + Sync>>);
 
-// === impl Ending ===
+// === impl AuditGuard ===
 
 impl AuditGuard {
     /// Creates a guard that calls `record` on drop.

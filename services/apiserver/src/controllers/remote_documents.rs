@@ -115,7 +115,7 @@ impl RemoteDocuments {
     }
 }
 
-// === impl Asker ===
+// === impl Poller ===
 
 impl Poller {
     async fn get(

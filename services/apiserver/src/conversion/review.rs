@@ -35,7 +35,7 @@ struct Outcome {
     message: Option<String>,
 }
 
-// === impl Question ===
+// === impl ConversionRequest ===
 
 impl ConversionRequest {
     /// Builds a request for objects in a version. Returns `None` if the webhook supports none of this server's review

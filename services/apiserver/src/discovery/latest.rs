@@ -45,7 +45,7 @@ impl Documents for Latest {
     }
 }
 
-// === impl Made ===
+// === impl Built ===
 
 impl Built {
     fn new(kinds: Arc<Registry>, remotes: Arc<Remotes>, address: &str) -> Self {

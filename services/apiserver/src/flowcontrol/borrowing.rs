@@ -16,7 +16,7 @@ pub(super) struct Bounds {
     pub(super) target: f64,
 }
 
-// === impl Claim ===
+// === impl Bounds ===
 
 impl Bounds {
     /// The level's allocation when every level gets this fraction of its target.

@@ -52,7 +52,7 @@ struct Kinds {
     schemas: Arc<Kind>,
 }
 
-// === impl Keeper ===
+// === impl Controller ===
 
 impl Controller {
     /// Creates priority and fairness for this many seats, and its controller. Until the controller runs, only the two

@@ -88,7 +88,7 @@ impl Waiter for WaitHandle {
     }
 }
 
-// === impl Refusal ===
+// === impl RejectReason ===
 
 impl RejectReason {
     /// The `reason` label of its metric.

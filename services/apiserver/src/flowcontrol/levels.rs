@@ -109,7 +109,7 @@ impl Levels {
     }
 }
 
-// === impl Kept ===
+// === impl LevelSeats ===
 
 impl LevelSeats {
     fn new(object: Object<LevelSpec>) -> Self {

@@ -108,7 +108,7 @@ impl fmt::Debug for Schema {
     }
 }
 
-// === impl Figures ===
+// === impl SchemaMetrics ===
 
 impl SchemaMetrics {
     pub(super) fn new(level: &str, schema: &str) -> Self {

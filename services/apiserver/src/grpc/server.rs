@@ -55,7 +55,7 @@ struct Service {
     shutdown: CancellationToken,
 }
 
-// === impl Door ===
+// === impl Listener ===
 
 impl Listener {
     /// Creates the gRPC listener on a TCP listener.

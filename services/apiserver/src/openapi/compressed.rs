@@ -64,7 +64,7 @@ impl Part {
     }
 }
 
-// === impl Kept ===
+// === impl CompressedDocument ===
 
 impl CompressedDocument {
     /// Encodes a document as JSON. It consists of strings and values, so encoding cannot fail.

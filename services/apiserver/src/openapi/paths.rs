@@ -115,7 +115,7 @@ struct ResourcePath<'k> {
     own: Value,
 }
 
-// === impl Maker ===
+// === impl PathBuilder ===
 
 impl<'a, 'b> PathBuilder<'a, 'b> {
     fn new(schemas: &'a mut Schemas<'b>, group: &'a str, version: &'a str, forms: &'static MediaTypes) -> Self {

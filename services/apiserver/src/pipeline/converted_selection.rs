@@ -27,7 +27,7 @@ pub(super) struct UnfilteredEvents {
     events: Vec<Arc<Event>>,
 }
 
-// === impl Unjudged ===
+// === impl UnfilteredEvents ===
 
 impl UnfilteredEvents {
     pub(super) fn new(selection: Arc<Selection>) -> Self {

@@ -31,7 +31,7 @@ pub(crate) enum ApiResponse {
     Raw(RawResponse),
 }
 
-// === impl Answer ===
+// === impl ApiResponse ===
 
 impl ApiResponse {
     /// The HTTP status code.

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use super::{ListResponse, response_object};
 use crate::contract::Stored;
 
-// === impl ListAnswer ===
+// === impl ListResponse ===
 
 impl ListResponse {
     /// The list as JSON.

@@ -305,7 +305,7 @@ impl Engine {
     }
 }
 
-// === impl Fresh ===
+// === impl Freshness ===
 
 impl Freshness {
     /// The freshness that a resourceVersion requests.
@@ -318,7 +318,7 @@ impl Freshness {
     }
 }
 
-// === impl ListAnswer ===
+// === impl ListResponse ===
 
 impl ListResponse {
     /// A complete list of a selection.

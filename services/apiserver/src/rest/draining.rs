@@ -24,7 +24,7 @@ pub(super) struct ActiveRequest {
     _counted: Option<TaskTrackerToken>,
 }
 
-// === impl Leaving ===
+// === impl Draining ===
 
 impl Draining {
     /// Stops admitting requests, and waits for those in flight to finish.

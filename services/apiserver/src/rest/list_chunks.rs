@@ -38,7 +38,7 @@ enum Item {
     Converted(String),
 }
 
-// === impl Pieces ===
+// === impl ListChunks ===
 
 impl ListChunks {
     /// Splits a list into chunks.

@@ -26,7 +26,7 @@ pub(crate) struct Middleware {
     draining: Option<Draining>,
 }
 
-// === impl Around ===
+// === impl Middleware ===
 
 impl Middleware {
     /// Creates the middleware from the flags. `draining` signals when new requests are no longer admitted.

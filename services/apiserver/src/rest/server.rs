@@ -66,7 +66,7 @@ struct State {
     middleware: Arc<Middleware>,
 }
 
-// === impl Door ===
+// === impl Listener ===
 
 impl Listener {
     /// Starts the listener with the given number of worker threads. It is listening when this returns.

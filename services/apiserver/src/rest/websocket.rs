@@ -34,7 +34,7 @@ enum Framing {
     Base64,
 }
 
-// === impl Terms ===
+// === impl Negotiated ===
 
 impl Negotiated {
     /// Returns `None` if no WebSocket is requested, or this response cannot be sent over one.

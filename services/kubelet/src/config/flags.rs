@@ -43,7 +43,7 @@ pub struct Flags {
     /// Taints to register the node with, as key=value:effect
     #[arg(long, value_name = "TAINT,…", value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
-    /// With external, the node registers with a taint that the cloud controller manager removes
+    /// If set to external, the node registers with a taint that the cloud controller manager removes
     #[arg(long, value_name = "NAME", value_parser = ["external", ""], hide_possible_values = true)]
     pub cloud_provider: Option<String>,
     /// The cloud provider's ID of the node
@@ -116,7 +116,7 @@ pub struct Flags {
     /// OOM score adjustment of the kubelet's process [default: -999]
     #[arg(long, value_name = "SCORE", allow_negative_numbers = true)]
     pub oom_score_adj: Option<i32>,
-    /// How long a pressure condition outlasts its cause [default: 5m]
+    /// How long a pressure condition remains after the pressure ends [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub eviction_pressure_transition_period: Option<Duration>,
     /// Sysctls (or prefixes that end in *) that Pods may set besides the safe ones

@@ -45,7 +45,7 @@ pub struct ResourceFlags {
     /// Resources reserved for the kubelet and the container runtime
     #[arg(long, value_name = "RESOURCE=AMOUNT,…")]
     kube_reserved: Option<String>,
-    /// With pods, all Pods together are limited to the unreserved resources; none disables that [default: pods]
+    /// `pods` limits all Pods together to the unreserved resources; `none` disables that [default: pods]
     #[arg(long, value_name = "LEVEL,…", value_delimiter = ',')]
     enforce_node_allocatable: Option<Vec<String>>,
     /// Maximum number of processes and threads in a Pod; -1: no limit [default: -1]

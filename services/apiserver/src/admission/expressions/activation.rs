@@ -30,7 +30,7 @@ pub(in crate::admission) struct Activation {
     interrupt: Interrupt,
 }
 
-// === impl Given ===
+// === impl Activation ===
 
 impl Activation {
     /// The variables for match conditions. The objects are of `kind`, and the request refers to the resource that the

@@ -49,7 +49,7 @@ struct Computed {
     depth: usize,
 }
 
-// === impl Round ===
+// === impl Evaluator ===
 
 impl Evaluator {
     /// Starts with no variable evaluated.

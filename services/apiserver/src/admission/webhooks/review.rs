@@ -122,7 +122,7 @@ pub(super) fn build(
     serde_json::to_vec(&review).unwrap_or_default()
 }
 
-// === impl Answered ===
+// === impl ReviewResponse ===
 
 impl ReviewResponse {
     /// Verifies the response and returns its verdict. `mutating`: whether it may contain a patch.

@@ -44,7 +44,7 @@ pub(super) struct Backend {
 /// An event in an `EventList`, which has no kind of its own.
 struct Listed<'a>(&'a Value);
 
-// === impl Outlet ===
+// === impl Backend ===
 
 impl Backend {
     /// Creates a backend and the queue that receives its events. The queue closes when `end` is cancelled.
@@ -130,7 +130,7 @@ impl Backend {
     }
 }
 
-// === impl Place ===
+// === impl Destination ===
 
 impl Destination {
     pub(super) fn name(self) -> &'static str {

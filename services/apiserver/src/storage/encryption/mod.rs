@@ -49,7 +49,7 @@ enum Provider {
     Kms(Arc<Kms>),
 }
 
-// === impl Sealing ===
+// === impl Encryption ===
 
 impl Encryption {
     /// Reads an EncryptionConfiguration.
