@@ -31,8 +31,9 @@ const MARK: &str = "TRIREME_STATE_DIR";
 /// Variables that refer to the caller's session. containerd and runc create temporary files in `XDG_RUNTIME_DIR`, which
 /// is deleted at logout.
 const SESSION_VARIABLES: [&str; 3] = ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "NOTIFY_SOCKET"];
-/// The niceness of a high-priority process, which then gets three times the CPU share of a normal one.
-pub(crate) const HIGH_PRIORITY: i8 = -5;
+/// The niceness of a high-priority process, which then gets 28 times the CPU share of a normal one. A burst of Pod starts
+/// makes some 60 processes of the container runtime runnable at once.
+pub(crate) const HIGH_PRIORITY: i8 = -15;
 /// The polling interval.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 
