@@ -96,7 +96,7 @@ mod tests {
             ("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n", None),
             (
                 "HTTP/1.1 101 Switching Protocols\r\nX-Stream-Protocol-Version: v9\r\n\r\n",
-                Some("it speaks v9, not v4.channel.k8s.io"),
+                Some("negotiated protocol v9, expected v4.channel.k8s.io"),
             ),
             ("HTTP/1.1 404 Not Found\r\nContent-Length: 4\r\n\r\ngone", Some("404 Not Found gone")),
         ] {
