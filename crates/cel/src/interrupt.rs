@@ -17,9 +17,9 @@ impl Interrupt {
 
     /// Interrupts after a timeout.
     #[must_use]
-    pub fn after(patience: Duration) -> Self {
+    pub fn after(timeout: Duration) -> Self {
         let started = Instant::now();
-        Self::when(move || started.elapsed() >= patience)
+        Self::when(move || started.elapsed() >= timeout)
     }
 
     pub(crate) fn is_over(&self) -> bool {

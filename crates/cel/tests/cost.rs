@@ -177,8 +177,8 @@ fn an_interrupt_aborts_an_evaluation() {
     let program = env.compile("true").unwrap().program();
     let none = program.evaluate(&x, &mut Meter::new(limit::CALL).interrupted_by(&over));
     assert!(matches!(none, Err(Error::Interrupted)));
-    for (patience, is_over) in [(Duration::ZERO, true), (Duration::MAX, false)] {
-        let mut meter = Meter::new(limit::CALL).interrupted_by(&Interrupt::after(patience));
+    for (timeout, is_over) in [(Duration::ZERO, true), (Duration::MAX, false)] {
+        let mut meter = Meter::new(limit::CALL).interrupted_by(&Interrupt::after(timeout));
         assert_eq!(program.evaluate(&x, &mut meter).is_err(), is_over);
     }
 }

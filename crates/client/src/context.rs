@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::claims::holdings::Hold;
 use crate::error::Error;
 pub use crate::fence::Fence;
 use crate::key::ObjectKey;
+use crate::leases::holdings::Hold;
 use crate::object::ApiResource;
 
 /// An acknowledged write, which the informers must see before its key is reconciled again.

@@ -20,7 +20,6 @@
 //! - Reconcilers do not handle traces or fences, which are task-local ([`context`]).
 
 mod api;
-pub mod claims;
 mod client;
 pub mod clock;
 mod config;
@@ -35,6 +34,7 @@ pub mod events;
 mod fence;
 pub mod informer;
 mod key;
+pub mod leases;
 mod limit;
 mod object;
 mod params;
@@ -51,10 +51,13 @@ mod token;
 pub mod transport;
 pub mod wake;
 
+/// The former name of [`leases`].
+#[deprecated(note = "renamed to `leases`")]
+pub mod claims {
+    pub use crate::leases::*;
+}
+
 pub use api::{Api, DynApi, List};
-#[allow(deprecated, reason = "a released name")]
-pub use claims::Claim;
-pub use claims::ShardLease;
 pub use client::Client;
 pub use clock::Clock;
 pub use config::{ClientArgs, Config, Token};
@@ -66,6 +69,9 @@ pub use events::{EventRecorder, EventType, SeriesRecorder};
 pub use fence::Fence;
 pub use informer::{Change, Event, Informer, Store, Subscription};
 pub use key::ObjectKey;
+#[allow(deprecated, reason = "a released name")]
+pub use leases::Claim;
+pub use leases::ShardLease;
 pub use object::{ApiResource, DynObject, Kept, Known, MetaObject, Object, ScopeKind, parse_revision};
 pub use params::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, Propagation};
 pub use queue::{Work, WorkQueue};

@@ -6,7 +6,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 
-use crate::claims::{Holdings, ShardLease};
+use crate::leases::{Holdings, ShardLease};
 
 /// The shards of a lease, or all of them.
 #[derive(Debug, Clone)]

@@ -207,7 +207,7 @@ async fn an_unsynced_informer_does_not_block_after_the_timeout(fixture: Fixture)
     let controller = Controller::new("flaky")
         .watch(&maps, |map| vec![map.key()])
         .watch(&secrets, |secret| vec![secret.key()])
-        .patience(Duration::from_millis(50));
+        .sync_timeout(Duration::from_millis(50));
     fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
     poll::holds("a reconcile from the synced informer", || flaky.reconciles("a") > 0).await.unwrap();
     assert_eq!(flaky.reconciles("late"), 0);

@@ -3,13 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests may fail like tests")]
 #![allow(clippy::result_large_err, reason = "the error is the Status of the API")]
 
-mod claims;
 mod controllers;
 mod delegation;
 mod events;
 mod fake;
 mod grpc_server;
 mod informers;
+mod leases;
 mod rest_server;
 mod restarts;
 mod shards;

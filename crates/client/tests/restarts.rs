@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ConfigMap;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use trireme_client::claims::Settings;
+use trireme_client::leases::Settings;
 use trireme_client::{
     Action, Controller, ControllerHandle, Informer, Object, ObjectKey, ReconcileError, Reconciler, ShardLease, Wakes,
 };
@@ -100,7 +100,7 @@ async fn a_restarted_lease_resumes_in_a_new_epoch(fixture: Fixture) {
     fixture.fake.put("configmaps", "default", "slow", "1");
     let settings = Settings::sharded("trireme-test", 4, "host").duration(Duration::from_secs(10));
     let lease = ShardLease::start(&fixture.client, settings, &fixture.tasks);
-    let (_, reconciler) = start(&fixture, Controller::new("restarted").claim(&lease), 1);
+    let (_, reconciler) = start(&fixture, Controller::new("restarted").lease(&lease), 1);
     poll::holds("the key is in flight", || reconciler.started("slow") > 0).await.unwrap();
     let (before, started) = (lease.entered("default").await, reconciler.started("slow"));
 

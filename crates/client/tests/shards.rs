@@ -10,11 +10,12 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use trireme_client::claims::{Holdings, Settings};
+use trireme_client::leases::{Holdings, Settings};
 use trireme_client::{
     Action, Change, Controller, Error, Informer, Object, ObjectKey, PostParams, ReconcileError, Reconciler, ShardLease,
     Store,
 };
+use trireme_machinery::shard::{PARTS, SPLIT};
 use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::{Fixture, Transport, over_both_transports};
@@ -28,6 +29,8 @@ over_both_transports!(
     reconciles_only_held_and_synced_shards,
     losing_a_shard_aborts_only_its_reconciles,
     objects_stay_cached_during_a_handover,
+    an_acquired_shard_does_not_wait_for_the_backlog,
+    workers_share_a_large_namespace_until_it_shrinks,
 );
 
 const SHARDS: u32 = 4;
@@ -290,7 +293,7 @@ impl Reconciler for Copies {
 fn start(fixture: &Fixture, lease: &ShardLease, workers: usize) -> Arc<Copies> {
     let maps = Informer::<ConfigMap>::builder(&fixture.client).within(lease).start(&fixture.tasks);
     let copies = Copies::new(fixture, &maps);
-    let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).claim(lease);
+    let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).lease(lease);
     fixture.tasks.spawn("copies", controller.run(workers, copies.clone()));
     copies
 }
@@ -362,4 +365,77 @@ async fn objects_stay_cached_during_a_handover(fixture: Fixture) {
     assert!(copies.results.lock().iter().all(Result::is_ok));
     let (created, _) = fixture.fake.list("secrets", "");
     assert!(created.iter().all(|(secret, _)| secret["metadata"]["name"] == "wait-true"), "{created:?}");
+}
+
+async fn an_acquired_shard_does_not_wait_for_the_backlog(fixture: Fixture) {
+    let (old, new) = (namespace_in(0, 0), namespace_in(1, 0));
+    fixture.fake.put("configmaps", &old, "a", "wait");
+    (0..20).for_each(|n| fixture.fake.put("configmaps", &old, &format!("backlog-{n}"), "1"));
+    fixture.fake.put("configmaps", &new, "m", "1");
+    let mut held = Held::new(&[(0, 1)]);
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
+    let copies = Copies::new(&fixture, &maps);
+    let name = if fixture.transport == Transport::Rest { "backlog-rest" } else { "backlog-grpc" };
+    let controller = Controller::new(name).lease(&held.lease).watch(&maps, |map| vec![map.key()]);
+    crate::init_telemetry();
+    fixture.tasks.spawn(name, controller.run(1, copies.clone()));
+    poll::holds("the only worker is busy", || copies.reconciles(&old) == 1).await.unwrap();
+    held.set(1, Some(fixture.fake.revision()));
+    let queued = format!("workqueue_depth{{name=\"{name}\"}} 21\n");
+    poll::holds("its key is queued", || trireme_telemetry::metrics_text().contains(&queued)).await.unwrap();
+    copies.gate.send_replace("wait".to_owned());
+    poll::holds("all keys", || copies.reconciles.lock().len() >= 22).await.unwrap();
+    assert_eq!(copies.reconciles.lock()[1].0, ObjectKey::new(new, "m"));
+}
+
+async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
+    const KEYS: usize = 60;
+    if fixture.transport == Transport::Rest {
+        // There is only one shard over REST.
+        return;
+    }
+    let namespace = namespace_in(2, 0);
+    let write_all =
+        |text: &str| (0..KEYS).for_each(|n| fixture.fake.put("configmaps", &namespace, &format!("m-{n}"), text));
+    write_all("whole");
+    let settings =
+        || Settings::sharded("trireme-test", SHARDS, "host").duration(Duration::from_secs(3)).split_threshold(50);
+    let leases = [(); 2].map(|()| ShardLease::start(&fixture.client, settings(), &fixture.tasks));
+    let workers = leases.each_ref().map(|lease| start(&fixture, lease, 4));
+    let reconciled = |text: &str| {
+        workers.each_ref().map(|worker| {
+            let all = worker.reconciles.lock();
+            all.iter()
+                .filter(|(_, seen)| seen.as_deref() == Some(text))
+                .map(|(key, _)| key.clone())
+                .collect::<BTreeSet<_>>()
+        })
+    };
+    let owned = |lease: &ShardLease| {
+        let keys = (0..KEYS).map(|n| ObjectKey::new(&namespace, format!("m-{n}")));
+        keys.filter(|key| lease.enter_key(key).is_some()).collect::<BTreeSet<_>>()
+    };
+    let resize = |keys: u64| leases.iter().for_each(|lease| lease.set_sizes(BTreeMap::from([(2, keys)])));
+
+    resize(KEYS as u64);
+    let is_even = |lease: &ShardLease| {
+        let holders = lease.splits().into_iter().flat_map(|split| split.holders).flatten();
+        holders.filter(|holder| **holder == *lease.identity()).count() == PARTS as usize / 2
+    };
+    poll::holds("each has half of the parts", || leases.iter().all(is_even)).await.unwrap();
+    write_all("split");
+    poll::holds("each reconciles its own keys", || {
+        let (owned, reconciled) = (leases.each_ref().map(owned), reconciled("split"));
+        owned[0].len() + owned[1].len() == KEYS
+            && (0..2).all(|at| !owned[at].is_empty() && owned[at].is_subset(&reconciled[at]))
+    })
+    .await
+    .unwrap();
+
+    resize(0);
+    poll::holds("one has all keys", || leases.iter().any(|lease| owned(lease).len() == KEYS)).await.unwrap();
+    write_all("merged");
+    poll::holds("it reconciles all", || reconciled("merged").iter().any(|keys| keys.len() == KEYS)).await.unwrap();
+    let (stored, _) = fixture.fake.list("leases", "");
+    assert!(stored.iter().all(|(lease, _)| lease["metadata"]["annotations"][SPLIT].is_null()), "{stored:?}");
 }

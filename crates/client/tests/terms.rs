@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use trireme_client::claims::Settings;
+use trireme_client::leases::Settings;
 use trireme_client::{Action, Controller, Informer, Object, ObjectKey, ReconcileError, Reconciler, ShardLease, Tasks};
 use trireme_testkit::poll::{self, TIMEOUT};
 
@@ -39,14 +39,14 @@ async fn an_aborted_key_is_reconciled_in_the_next_term(fixture: Fixture) {
     let settings = Settings::single(CLAIM, "host").duration(std::time::Duration::from_secs(1));
     let claim = ShardLease::start(&fixture.client, settings, &fixture.tasks);
     let stuck = Arc::new(Stuck::default());
-    let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).claim(&claim);
+    let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).lease(&claim);
     fixture.tasks.spawn("controller", controller.run(1, stuck.clone()));
     poll::holds("the first round begins", || stuck.reconciles.load(Ordering::SeqCst) == 1).await.unwrap();
 
     // Another worker takes the lease and never renews, so it is reacquired.
     let before = claim.entered("").await;
     fixture.fake.steal_lease(CLAIM);
-    claim.doubt();
+    claim.report_fenced_write();
     timeout(TIMEOUT, before.lost()).await.unwrap();
     let again = timeout(TIMEOUT, claim.entered("")).await.unwrap().epoch();
     assert!(again > before.epoch());

@@ -2,6 +2,8 @@
 //!
 //! A shard is a range of hashes. A namespaced object hashes by its namespace, which keeps owners and dependents together; a
 //! Namespace by its name; and any other cluster-scoped object by its UID. Clients select shards with a [`Selector`].
+//!
+//! A large shard is *split* into [`PARTS`] parts by the names of its keys, and each part has a lease of its own.
 
 mod selector;
 
@@ -19,6 +21,16 @@ pub use selector::Selector;
 /// The annotation of a shard lease that holds its key range, as a [`Range`].
 pub const SELECTOR: &str = "trireme.dev/selector";
 
+/// The annotation on the leases of a split shard and of its parts. The shard's own lease then covers only the keys that
+/// are in no part.
+pub const SPLIT: &str = "trireme.dev/split";
+
+/// The annotation with the number of the part that a lease covers.
+pub const PART: &str = "trireme.dev/part";
+
+/// The number of parts of a split shard. It divides evenly among most small numbers of workers.
+pub const PARTS: u32 = 48;
+
 /// One more than the greatest hash.
 const END: u128 = 1 << 64;
 
@@ -26,6 +38,12 @@ const END: u128 = 1 << 64;
 #[must_use]
 pub fn hash(key: &str) -> u64 {
     mix(fnv(key))
+}
+
+/// The part that a reconciled key is in if its shard is split. A key without a namespace is in none.
+#[must_use]
+pub fn part(namespace: &str, name: &str) -> Option<u32> {
+    (!namespace.is_empty()).then(|| (hash(name) % u64::from(PARTS)) as u32)
 }
 
 /// FNV-1a of 64 bits.
@@ -159,6 +177,14 @@ mod tests {
         assert_eq!(Range::of(64, 64), None);
         assert_eq!(Range::of(0, 1), Some(Range::EVERYTHING));
         assert_eq!(Range::of(2, 3).unwrap().end, END);
+    }
+
+    #[test]
+    fn the_names_of_one_namespace_spread_over_all_parts() {
+        let mut keys = [0; PARTS as usize];
+        (0..100 * PARTS).for_each(|n| keys[part("default", &format!("web-{n}")).unwrap() as usize] += 1);
+        assert!(keys.iter().all(|keys| (60..140).contains(keys)), "{keys:?}");
+        assert_eq!(part("", "default"), None);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use tonic::Code;
-use trireme_machinery::shard::Range;
+use trireme_machinery::shard::{self, Range};
 use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as Ask};
 use trireme_proto::resources::v1::{Fence, Request, WatchEvent, WatchRequest};
@@ -236,6 +236,34 @@ async fn shard_lease_covers_only_its_shard() {
     };
     assert_eq!(grpc.r#do(cluster_scoped("nodes", "n")).await.unwrap_err().code(), Code::Aborted);
     grpc.r#do(cluster_scoped("namespaces", &elsewhere)).await.unwrap();
+}
+
+#[tokio::test]
+async fn each_key_of_a_split_shard_has_one_lease() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let mut grpc = cluster.grpc_client("user-root").await;
+    let own = shard::part("a", "x").unwrap();
+    let cases = [
+        ("own-part", Some(own), "a/x", true),
+        ("other-part", Some((own + 1) % shard::PARTS), "a/x", false),
+        ("part-for-namespace", Some(own), "a", false),
+        ("shard", None, "a/x", false),
+        ("shard-for-namespace", None, "a", true),
+    ];
+    for (name, part, key, is_accepted) in cases {
+        let mut annotations = json!({shard::SELECTOR: Range::EVERYTHING.to_string(), shard::SPLIT: "1"});
+        if let Some(part) = part {
+            annotations[shard::PART] = json!(part.to_string());
+        }
+        let lease = json!({"metadata": {"name": name, "annotations": annotations}});
+        let lease = cluster.post("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases", &lease).await;
+        let epoch = lease.version().parse().unwrap();
+        let fence = Fence { controller: "c".to_owned(), key: key.to_owned(), shard: 0, epoch, claim: name.to_owned() };
+        let body = json!({"metadata": {"name": name}}).to_string().into();
+        let written = grpc.r#do(Request { body, fence: Some(fence), ..maps("create", "") }).await;
+        assert_eq!(written.err().map(|error| error.code()), (!is_accepted).then_some(Code::Aborted), "{name}");
+    }
 }
 
 #[tokio::test]

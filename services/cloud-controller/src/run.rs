@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Service};
-use trireme_client::{Client, Config, Informer, ShardLease, Store, Tasks, claims, delegation};
+use trireme_client::{Client, Config, Informer, ShardLease, Store, Tasks, delegation, leases};
 use trireme_service::health::Scope;
 use trireme_service::{Context, Harness, complain};
 
@@ -43,7 +43,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     context.serve_secure_pages(&args.serving, args.secure_port, delegation::guard(&args.serving, &tasks)?).await?;
 
     let host = trireme_service::hostname()?;
-    let settings = claims::Settings::single(LEASE, host.clone()).duration(args.leader_elect_lease_duration);
+    let settings = leases::Settings::single(LEASE, host.clone()).duration(args.leader_elect_lease_duration);
     let lease = ShardLease::start(&client, settings, &tasks);
     let cluster = Cluster { client, services, nodes, lease, host, tasks };
     controllers::spawn(&cluster, provider, &args);

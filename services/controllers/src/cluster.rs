@@ -1,7 +1,8 @@
 //! The state that one worker's controllers share: the client, the shard leases, the clock and the informers.
 //!
 //! A controller whose keys and writes are namespaced runs in the worker's *shards* ([`Cluster::controller`]), and its
-//! informers cache only those shards. A cluster-wide controller ([`Cluster::leading`]) runs only on the *leader*, and its
+//! informers cache only those shards. In a split shard, other workers reconcile other keys of the same namespace.
+//! A cluster-wide controller ([`Cluster::leading`]) runs only on the *leader*, and its
 //! informers are empty on other workers. Every worker caches all Nodes.
 
 use std::collections::BTreeMap;
@@ -111,13 +112,13 @@ impl Cluster {
         self.under(name, self.leases.as_ref().map(|leases| &leases.leader))
     }
 
-    fn under(&self, name: &'static str, claim: Option<&ShardLease>) -> Controller {
+    fn under(&self, name: &'static str, lease: Option<&ShardLease>) -> Controller {
         let mut controller = Controller::new(name).clock(&self.clock).trace_window(self.config.trace_window);
         if let Some(period) = self.config.resync_period() {
             controller = controller.resync(period);
         }
-        match claim {
-            Some(claim) => controller.claim(claim),
+        match lease {
+            Some(lease) => controller.lease(lease),
             None => controller,
         }
     }
@@ -141,6 +142,15 @@ impl Cluster {
         let known = counts.first().into_iter().flat_map(BTreeMap::keys);
         let sum = |shard: &u32| counts.iter().map(|count| count.get(shard).copied()).sum::<Option<u64>>();
         known.filter_map(|shard| Some((*shard, sum(shard)?))).collect()
+    }
+
+    /// The sum of [`Self::weights`], without visiting any object.
+    pub(crate) fn total_weight(&self) -> usize {
+        self.cached::<Namespace>() + self.cached::<Pod>() + self.cached::<Deployment>() + self.cached::<Service>()
+    }
+
+    fn cached<K: Kept>(&self) -> usize {
+        self.informers.started::<K>().map_or(0, |informer| informer.store().len())
     }
 
     // --- sharded informers

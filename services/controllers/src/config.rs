@@ -122,8 +122,12 @@ pub struct Config {
     /// Number of shards that namespaces are divided into. The first worker of a cluster sets it for all.
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub shards: u32,
+    /// Number of objects from which a shard that exceeds one worker's share is split among all workers; 0 disables splits.
+    #[arg(long, value_name = "N", default_value_t = 200)]
+    pub shard_split_threshold: u64,
     /// How long a worker may go without renewing before it loses its shard lease.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
+    #[arg(long = "lease-duration", visible_alias = "claim-duration", value_name = "DURATION", default_value = "10s",
+        value_parser = parse_duration)]
     pub claim_duration: Duration,
     /// Maximum age of a change whose trace a reconcile continues; older changes start a new trace.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]

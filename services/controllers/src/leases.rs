@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::Serialize;
 use tokio::time::Instant;
-use trireme_client::claims::{Overview, Settings};
+use trireme_client::leases::{Overview, Settings, SplitOverview};
 use trireme_client::{Client, ShardLease, Tasks};
 use trireme_service::pages::{self, Page};
 
@@ -12,6 +13,12 @@ use crate::Config;
 
 /// How often each shard's objects are counted, for balancing.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the total is checked in between, which is cheap. A burst is counted at once, so that its shard is split early.
+const BURST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The growth since the last count that is a burst, if it is also a quarter of the total.
+const MIN_BURST: usize = 100;
+/// Part of the controller set, so that these workers never share with older ones, which do not know split shards.
+const PROTOCOL: &str = "splits";
 /// While counts change quickly, the last stable ones are reported for up to this long. The worker that counted later
 /// would seem to have more, and a moved shard would wait behind its new worker's backlog. A steady rate becomes stable
 /// much sooner, so this limit applies only to constant churn.
@@ -28,15 +35,25 @@ pub(crate) struct Leases {
     pub(crate) leader: ShardLease,
 }
 
+/// A group of leases at `/debug/shards`.
+#[derive(Serialize)]
+struct Group {
+    #[serde(flatten)]
+    overview: Overview,
+    splits: Vec<SplitOverview>,
+}
+
 impl Leases {
     /// Starts acquiring both.
     pub(crate) fn start(client: &Client, config: &Config, tasks: &Tasks) -> anyhow::Result<Self> {
         let (name, host) = (&config.leader_elect_resource_name, trireme_service::hostname()?);
+        let controllers = format!("{};{PROTOCOL}", config.list());
         let start = |settings: Settings| {
-            let settings = if config.leader_elect_single { settings.alone() } else { settings.doing(&config.list()) };
+            let settings =
+                if config.leader_elect_single { settings.exclusive() } else { settings.controller_set(&controllers) };
             ShardLease::start(client, settings.duration(config.claim_duration), tasks)
         };
-        let shards = start(Settings::sharded(name, config.shards, &host));
+        let shards = start(Settings::sharded(name, config.shards, &host).split_threshold(config.shard_split_threshold));
         let leader = start(Settings::single(format!("{name}-leader"), &host));
         Ok(Self { shards, leader })
     }
@@ -45,19 +62,30 @@ impl Leases {
     pub(crate) fn serve_debug_endpoint(&self, pages: &pages::Own) {
         let leases = self.clone();
         pages.add("shards", move || {
-            let all: [Overview; 2] = [leases.shards.overview(), leases.leader.overview()];
-            Page::json(&all)
+            let group = |lease: &ShardLease| Group { overview: lease.overview(), splits: lease.splits() };
+            Page::json(&[&leases.shards, &leases.leader].map(group))
         });
     }
 
-    /// Reports this worker's object counts to the others, until dropped.
-    pub(crate) async fn report_weights(self, count: impl Fn() -> BTreeMap<u32, u64>) {
+    /// Reports this worker's object counts, until dropped. `total` is the sum of what `count` returns.
+    pub(crate) async fn report_weights(self, total: impl Fn() -> usize, count: impl Fn() -> BTreeMap<u32, u64>) {
         let mut filter = WeightFilter { before: 0, last_report: Instant::now() };
+        let (mut last_total, mut next_report) = (0, Instant::now() + COUNT_INTERVAL);
         loop {
-            tokio::time::sleep(COUNT_INTERVAL).await;
+            tokio::time::sleep(BURST_CHECK_INTERVAL).await;
+            let (total, now) = (total(), Instant::now());
+            let is_burst = total.saturating_sub(last_total) >= MIN_BURST.max(total / 4);
+            if now < next_report && !is_burst {
+                continue;
+            }
             let counted = count();
-            if filter.should_report(counted.values().sum(), Instant::now()) {
-                self.shards.weigh(counted);
+            last_total = total;
+            self.shards.set_sizes(counted.clone());
+            if now >= next_report {
+                next_report = now + COUNT_INTERVAL;
+                if filter.should_report(counted.values().sum(), now) {
+                    self.shards.report_key_counts(counted);
+                }
             }
         }
     }

@@ -92,8 +92,8 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     let cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), leases.clone());
     if let Some(leases) = leases {
         leases.serve_debug_endpoint(&context.pages);
-        let counted = cluster.clone();
-        tasks.spawn("weigh", leases.report_weights(move || counted.weights()));
+        let (totalled, counted) = (cluster.clone(), cluster.clone());
+        tasks.spawn("weigh", leases.report_weights(move || totalled.total_weight(), move || counted.weights()));
     }
     for (name, controller) in start(&cluster, workers)? {
         tasks.spawn(name, controller);

@@ -1,6 +1,6 @@
 //! Checks the store's history against the invariants.
 //!
-//! In revision order, a key's epoch never decreases and equals that of the lease of the key's shard at that revision.
+//! In revision order, a key's epoch never decreases and equals that of the one lease that covers it at that revision.
 //! No shard stays with a stopped worker for longer than the lease duration plus [`SLACK`]. No Deployment has more
 //! Pods than it may.
 
@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use serde_json::Value;
-use trireme_machinery::shard::{Range, SELECTOR};
+use trireme_machinery::shard::{self, PART, Range, SELECTOR, SPLIT};
 use trireme_proto::store::v1::Fence;
 
 use super::{record::Version, workers::Uptimes};
@@ -30,6 +30,8 @@ const SLACK: Duration = Duration::from_secs(5);
 pub(super) struct Summary {
     /// The number of fenced writes.
     pub(super) fenced: usize,
+    /// How many of them were under the lease of a part.
+    pub(super) in_parts: usize,
     /// The number of times that a shard lease moved.
     pub(super) moves: usize,
     /// The longest time that a shard was unattended.
@@ -40,6 +42,8 @@ pub(super) struct Summary {
 struct Claim {
     epoch: i64,
     keys: Range,
+    split: bool,
+    part: Option<u32>,
     holder: String,
     since: SystemTime,
 }
@@ -47,7 +51,7 @@ struct Claim {
 pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration) -> anyhow::Result<Summary> {
     let mut summary = Summary::default();
     let mut claims: BTreeMap<String, Claim> = BTreeMap::new();
-    let mut epochs: BTreeMap<(String, String), i64> = BTreeMap::new();
+    let mut epochs: BTreeMap<(bool, String), i64> = BTreeMap::new();
     let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for revision in history.chunk_by(|one, next| one.revision == next.revision) {
         for version in revision {
@@ -55,12 +59,17 @@ pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration)
             if let Some(fence) = version.fence.as_ref().filter(|fence| fence.controller != "claims") {
                 let claim = claims.get(&fence.claim).with_context(|| format!("no such claim: {fence:?}"))?;
                 in_order(claim, fence, &mut epochs).with_context(|| version.key.clone())?;
+                if let Some((shard, _)) = fence.claim.split_once("-part-") {
+                    ensure!(claims.get(shard).is_some_and(|shard| shard.split), "{fence:?} in a whole shard");
+                    summary.in_parts += 1;
+                }
                 summary.fenced += 1;
             }
         }
         for version in revision {
             if let Some(name) = version.key.strip_prefix(CLAIMS) {
                 let Some(claim) = version.object.as_ref().and_then(|lease| read(lease, version.revision)) else {
+                    claims.remove(name);
                     continue;
                 };
                 if let Some(before) = claims.get(name) {
@@ -73,27 +82,31 @@ pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration)
             } else if let Some((namespace, pod)) =
                 version.key.strip_prefix("/registry/pods/").and_then(|key| key.split_once('/'))
             {
-                let existing = pods.entry(namespace.to_owned()).or_default();
+                let deployment = pod.split('-').next().unwrap_or(pod);
+                let existing = pods.entry(format!("{namespace}/{deployment}")).or_default();
                 match version.object.as_ref().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) {
                     Some(_) => existing.insert(pod.to_owned()),
                     None => existing.remove(pod),
                 };
             }
         }
-        if let Some((namespace, pods)) = pods.iter().find(|(_, pods)| pods.len() > REPLICAS + SURGE) {
-            bail!("{namespace} has {} Pods at revision {}", pods.len(), revision[0].revision);
+        if let Some((deployment, pods)) = pods.iter().find(|(_, pods)| pods.len() > REPLICAS + SURGE) {
+            bail!("{deployment} has {} Pods at revision {}", pods.len(), revision[0].revision);
         }
     }
     Ok(summary)
 }
 
 /// Checks a write's fence against the current shard lease and against the key's earlier writes.
-fn in_order(claim: &Claim, fence: &Fence, epochs: &mut BTreeMap<(String, String), i64>) -> anyhow::Result<()> {
+fn in_order(claim: &Claim, fence: &Fence, epochs: &mut BTreeMap<(bool, String), i64>) -> anyhow::Result<()> {
     ensure!(fence.epoch == claim.epoch, "{fence:?}, while the claim is at {}", claim.epoch);
     // A key without a namespace is a Namespace's name, or belongs to the leader, which covers all keys.
     let scope = fence.key.split_once('/').map_or(&*fence.key, |(namespace, _)| namespace);
     ensure!(claim.keys.holds(scope), "{fence:?} is not in {}", claim.keys);
-    let last = epochs.entry((fence.claim.clone(), fence.key.clone())).or_default();
+    let part = fence.key.split_once('/').and_then(|(namespace, name)| shard::part(namespace, name));
+    ensure!(!claim.split || claim.part == part, "{fence:?} is in part {part:?}");
+    // A key's epochs keep rising when its shard is split or merged.
+    let last = epochs.entry((fence.claim.ends_with("-leader"), fence.key.clone())).or_default();
     ensure!(*last <= fence.epoch, "{fence:?} after epoch {last}");
     *last = fence.epoch;
     Ok(())
@@ -102,7 +115,16 @@ fn in_order(claim: &Claim, fence: &Fence, epochs: &mut BTreeMap<(String, String)
 fn read(lease: &Value, epoch: i64) -> Option<Claim> {
     let keys = lease["metadata"]["annotations"][SELECTOR].as_str()?.parse().ok()?;
     let since: Timestamp = lease["spec"]["acquireTime"].as_str()?.parse().ok()?;
-    Some(Claim { epoch, keys, holder: lease["spec"]["holderIdentity"].as_str()?.to_owned(), since: since.into() })
+    let annotation = |name: &str| lease["metadata"]["annotations"][name].as_str();
+    let (split, part) = (annotation(SPLIT).is_some(), annotation(PART).and_then(|part| part.parse().ok()));
+    Some(Claim {
+        epoch,
+        keys,
+        split,
+        part,
+        holder: lease["spec"]["holderIdentity"].as_str()?.to_owned(),
+        since: since.into(),
+    })
 }
 
 /// The longest time for which a stopped worker held a shard lease before it moved.
@@ -137,7 +159,7 @@ mod tests {
 
     fn pod(revision: i64, name: &str, epoch: i64) -> Version {
         let fence = Fence { controller: "x".into(), key: "a/web".into(), shard: 0, epoch, claim: "c-0".into() };
-        let key = format!("/registry/pods/a/{name}");
+        let key = format!("/registry/pods/a/web-{name}");
         Version { revision, key, object: Some(json!({"metadata": {}})), fence: Some(fence) }
     }
 

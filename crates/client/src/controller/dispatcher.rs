@@ -20,9 +20,9 @@ use super::executor::{Executor, Job, Outcome, Progress};
 use super::queue_metrics::QueueMetrics;
 use super::reactions::Reactions;
 use super::reconciler::Action;
-use super::terms::{Shard, Term};
-use crate::claims::Holdings;
+use super::terms::Term;
 use crate::key::ObjectKey;
+use crate::leases::{Grant, Holdings};
 use crate::queue::Work;
 use crate::wake::Wakes;
 
@@ -50,15 +50,21 @@ pub(super) struct Dispatcher {
 #[rtype(result = "()")]
 pub(super) struct Enqueue(pub(super) Arc<[Work<ObjectKey>]>);
 
+/// Queues the keys of acquired leases ahead of all others. They have waited through a handover, perhaps after waiting in
+/// another worker's queue, and would otherwise wait for this worker's whole backlog too.
+#[derive(Clone, Message)]
+#[rtype(result = "()")]
+pub(super) struct EnqueueAcquired(pub(super) Arc<[Work<ObjectKey>]>);
+
 /// Ends the terms of lost shards and drops their keys. Returns the held shards that have no term yet.
 #[derive(Clone, Message)]
-#[rtype(result = "Vec<Shard>")]
+#[rtype(result = "Vec<Grant>")]
 pub(super) struct SetHoldings(pub(super) Arc<Holdings>);
 
 /// Starts terms in shards whose informers have synced.
 #[derive(Clone, Message)]
 #[rtype(result = "Vec<Term>")]
-pub(super) struct BeginTerms(pub(super) Vec<Shard>);
+pub(super) struct BeginTerms(pub(super) Vec<Grant>);
 
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -91,20 +97,26 @@ impl Handler<Enqueue> for Dispatcher {
     type Result = ();
 
     fn handle(&mut self, Enqueue(batch): Enqueue, _: &mut Context<Self>) {
-        let (Backlog { queue, terms, .. }, now) = (&mut self.backlog, Instant::now());
-        for work in batch.iter().filter(|work| terms.of(&work.key).is_some()) {
-            if queue.add(work.clone(), now) {
-                self.metrics.adds.increment(1);
-            }
-        }
+        self.enqueue(&batch);
+        self.dispatch();
+    }
+}
+
+impl Handler<EnqueueAcquired> for Dispatcher {
+    type Result = ();
+
+    fn handle(&mut self, EnqueueAcquired(batch): EnqueueAcquired, _: &mut Context<Self>) {
+        let backlog = self.backlog.queue.ready();
+        self.enqueue(&batch);
+        self.backlog.queue.postpone(backlog);
         self.dispatch();
     }
 }
 
 impl Handler<SetHoldings> for Dispatcher {
-    type Result = Vec<Shard>;
+    type Result = Vec<Grant>;
 
-    fn handle(&mut self, SetHoldings(held): SetHoldings, _: &mut Context<Self>) -> Vec<Shard> {
+    fn handle(&mut self, SetHoldings(held): SetHoldings, _: &mut Context<Self>) -> Vec<Grant> {
         let Backlog { queue, terms, .. } = &mut self.backlog;
         if terms.hold(held) {
             queue.drop_keys(|key| terms.of(key).is_none());
@@ -120,10 +132,10 @@ impl Handler<SetHoldings> for Dispatcher {
 impl Handler<BeginTerms> for Dispatcher {
     type Result = Vec<Term>;
 
-    fn handle(&mut self, BeginTerms(shards): BeginTerms, _: &mut Context<Self>) -> Vec<Term> {
+    fn handle(&mut self, BeginTerms(grants): BeginTerms, _: &mut Context<Self>) -> Vec<Term> {
         let (controller, terms) = (self.executor.name, &mut self.backlog.terms);
         let was_paused = terms.len() == 0;
-        let begun = shards.into_iter().map(|shard| terms.begin(shard)).collect();
+        let begun = grants.into_iter().map(|grant| terms.begin(grant)).collect();
         if was_paused {
             tracing::info!(controller, shards = terms.len(), workers = self.workers, "started reconciling");
         } else {
@@ -177,6 +189,15 @@ impl Dispatcher {
         match self.backlog.progress.poll_recv(cx) {
             Poll::Ready(Some(progress)) => Poll::Ready(Input::Progress(progress)),
             Poll::Ready(None) | Poll::Pending => Poll::Pending,
+        }
+    }
+
+    fn enqueue(&mut self, batch: &[Work<ObjectKey>]) {
+        let (Backlog { queue, terms, .. }, now) = (&mut self.backlog, Instant::now());
+        for work in batch.iter().filter(|work| terms.of(&work.key).is_some()) {
+            if queue.add(work.clone(), now) {
+                self.metrics.adds.increment(1);
+            }
         }
     }
 

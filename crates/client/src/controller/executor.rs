@@ -13,10 +13,10 @@ use trireme_telemetry::{Kind, SpanExt as _};
 use super::reconciler::{Action, ReconcileError, Reconciler};
 use super::source::Sources;
 use super::terms::Term;
-use crate::claims::{Hold, ShardLease};
 use crate::clock::Clock;
 use crate::context::{self, Write};
 use crate::key::ObjectKey;
+use crate::leases::{Hold, ShardLease};
 use crate::queue::Work;
 use crate::wake::{self, Reacted};
 
@@ -73,7 +73,7 @@ impl Executor {
     async fn reconcile_under_lease(&self, job: &Job) -> (Outcome, Vec<Write>) {
         let Some(lease) = &self.lease else { return self.reconcile(None, job).await };
         // If the shard was reacquired, the informers may not have seen the intermediate holder's writes.
-        let hold = lease.enter(job.work.key.place()).filter(|hold| hold.epoch() == job.term.epoch);
+        let hold = lease.enter_key(&job.work.key).filter(|hold| hold.epoch() == job.term.grant.epoch);
         let Some(hold) = hold.map(Arc::new) else { return (Outcome::Abandoned, Vec::new()) };
         tokio::select! {
             biased;
@@ -128,7 +128,7 @@ impl Executor {
         if call.is_claim_lost() {
             tracing::info!(controller, %key, %error, "lost shard lease during a write");
             if let Some(lease) = &self.lease {
-                lease.doubt();
+                lease.report_fenced_write();
             }
         } else if call.is_conflict()
             || call.is_not_found()

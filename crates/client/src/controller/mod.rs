@@ -28,10 +28,10 @@ use self::dispatcher::Dispatcher;
 use self::executor::Executor;
 use self::source::{FromInformer, Source, Sources, TriggerOn};
 use self::triggers::Triggers;
-use crate::claims::ShardLease;
 use crate::clock::Clock;
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
+use crate::leases::ShardLease;
 use crate::object::Kept;
 use crate::queue::WorkQueue;
 use crate::runtime::StopOnDrop;
@@ -123,11 +123,18 @@ impl Controller {
     }
 
     /// Restricts work to the shards of this lease, and fences all writes. A key belongs to its namespace's shard, and a
-    /// key without one is taken as a Namespace's name.
+    /// key without one is taken as a Namespace's name. Another worker may reconcile other keys of the same namespace.
     #[must_use]
-    pub fn claim(mut self, lease: &ShardLease) -> Self {
+    pub fn lease(mut self, lease: &ShardLease) -> Self {
         self.lease = Some(lease.clone());
         self
+    }
+
+    /// The former name of [`Self::lease`].
+    #[deprecated(note = "renamed to `lease`")]
+    #[must_use]
+    pub fn claim(self, lease: &ShardLease) -> Self {
+        self.lease(lease)
     }
 
     /// Sets the clock.
@@ -161,9 +168,16 @@ impl Controller {
     /// Sets a timeout for the informers' sync, after which work begins without them. The garbage collector needs this,
     /// since one of its resources may be broken. A late informer's keys are queued when it syncs.
     #[must_use]
-    pub fn patience(mut self, timeout: Duration) -> Self {
+    pub fn sync_timeout(mut self, timeout: Duration) -> Self {
         self.sync_timeout = Some(timeout);
         self
+    }
+
+    /// The former name of [`Self::sync_timeout`].
+    #[deprecated(note = "renamed to `sync_timeout`")]
+    #[must_use]
+    pub fn patience(self, timeout: Duration) -> Self {
+        self.sync_timeout(timeout)
     }
 
     /// Queues this key whenever work begins, for a periodic controller.

@@ -9,10 +9,11 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::sync::Notify;
 use trireme_telemetry::Hop;
 
-use super::terms::Shard;
+use super::terms::KeyFilter;
 use crate::context::{Effect, Write};
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
+use crate::leases::Grant;
 use crate::object::Kept;
 use crate::queue::Work;
 use crate::scope::Scope;
@@ -33,14 +34,14 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Waits until all have reached the shard's epoch, or the sync timeout has passed.
-    pub(super) async fn synced(&self, (shard, epoch): Shard) -> Shard {
-        let synced = join_all(self.all.iter().map(|source| source.caught_up(&self.scope, shard, epoch)));
+    /// Waits until all have reached the lease's epoch, or the sync timeout has passed.
+    pub(super) async fn synced(&self, grant: Grant) -> Grant {
+        let synced = join_all(self.all.iter().map(|source| source.caught_up(&self.scope, grant)));
         if !self.within_sync_timeout(synced).await {
             let controller = self.controller;
             tracing::warn!(controller, "some informers did not sync in time; continuing without them");
         }
-        (shard, epoch)
+        grant
     }
 
     /// Waits for everything written before the call, or until the sync timeout has passed.
@@ -90,10 +91,10 @@ impl Batch {
 pub(super) trait Source: Send + Sync {
     /// The keys of all changes from now on. `missed` is notified if some had to be dropped.
     fn listen(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch>;
-    /// Adds the keys of all objects in the selected shards, with each object's cause.
-    fn each(&self, scope: &Scope, is_selected: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch);
-    /// Waits until it has seen everything written before a shard was acquired.
-    fn caught_up<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a>;
+    /// Adds the keys of all objects that pass the filter, with each object's cause.
+    fn each(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch);
+    /// Waits until it has seen everything written before a lease was acquired.
+    fn caught_up<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a>;
     /// Waits for everything written before the call.
     fn refreshed(&self) -> Wait<'_>;
     /// Waits until it has seen a write, if it can see it.
@@ -139,27 +140,33 @@ impl<K: Kept> Source for FromInformer<K> {
         batches.boxed()
     }
 
-    fn each(&self, scope: &Scope, is_selected: &dyn Fn(&ObjectKey) -> bool, batch: &mut Batch) {
+    fn each(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
         let TriggerOn::All(keys) = &self.trigger_on else { return };
         // An object in a shard queues keys of that shard.
         let is_sharded = self.informer.is_within(scope);
         self.informer.store().each(|at, entry| {
-            if is_sharded && !is_selected(at) {
+            if is_sharded && filter.is_some_and(|filter| !filter.covers_shard_of(at)) {
                 return;
             }
             let keys = keys(&Change::Added(entry.object.clone()));
             let cause = entry.cause.over(Hop::Informer);
-            keys.into_iter().filter(|key| is_selected(key)).for_each(|key| batch.add(key, cause.into()));
+            let keys = keys.into_iter().filter(|key| filter.is_none_or(|filter| filter.covers(key)));
+            keys.for_each(|key| batch.add(key, cause.into()));
         });
     }
 
-    fn caught_up<'a>(&'a self, scope: &'a Scope, shard: u32, epoch: i64) -> Wait<'a> {
+    fn caught_up<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a> {
         Box::pin(async move {
             if self.informer.is_within(scope) {
-                return self.informer.covers(shard, epoch).await;
+                self.informer.covers(grant.id.shard, grant.cache_epoch).await;
+                // The shard was listed after its cache epoch, so only a lease acquired since then needs more.
+                if grant.epoch <= grant.cache_epoch {
+                    return;
+                }
+            } else {
+                self.informer.synced().await;
             }
-            self.informer.synced().await;
-            self.informer.reached(epoch).await;
+            self.informer.reached(grant.epoch).await;
         })
     }
 

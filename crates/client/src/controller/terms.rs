@@ -1,30 +1,34 @@
-//! The shards that a controller is working on. A term lasts from the informers' sync until the lease is lost.
+//! The leases that a controller is working under. A term lasts from the informers' sync until the lease is lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::claims::Holdings;
 use crate::key::ObjectKey;
-
-/// A shard and its epoch.
-pub(super) type Shard = (u32, i64);
+use crate::leases::{Grant, Holdings, LeaseId};
 
 pub(super) struct Terms {
-    /// The holdings that the shards belong to.
+    /// The holdings that the terms belong to.
     held: Arc<Holdings>,
-    open: BTreeMap<u32, Term>,
+    open: BTreeMap<LeaseId, Term>,
 }
 
-/// A shard in which work is running.
+/// A lease under which work is running.
 #[derive(Debug, Clone)]
 pub(super) struct Term {
-    pub(super) shard: u32,
-    pub(super) epoch: i64,
+    pub(super) grant: Grant,
     /// Cancelled when the term ends.
     pub(super) ended: CancellationToken,
 }
+
+/// The keys that some leases cover.
+pub(super) struct KeyFilter {
+    held: Arc<Holdings>,
+    leases: Vec<LeaseId>,
+}
+
+// === impl Terms ===
 
 impl Default for Terms {
     fn default() -> Self {
@@ -33,32 +37,50 @@ impl Default for Terms {
 }
 
 impl Terms {
-    /// Applies new holdings, and ends the terms of lost shards. Returns whether there were any.
+    /// Applies new holdings, and ends the terms of lost leases. Returns whether there were any.
     pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
         let renumbered = self.held.shards() != held.shards();
-        let lost = self.open.extract_if(.., |shard, term| renumbered || held.epoch(*shard) != Some(term.epoch));
+        let lost = self.open.extract_if(.., |id, term| renumbered || held.epoch_of(*id) != Some(term.grant.epoch));
         let lost: Vec<Term> = lost.map(|(_, term)| term).collect();
         lost.iter().for_each(|term| term.ended.cancel());
         self.held = held;
         !lost.is_empty()
     }
 
-    /// The held shards that have no term yet.
-    pub(super) fn missing(&self) -> Vec<Shard> {
-        self.held.iter().filter(|(shard, _)| !self.open.contains_key(shard)).collect()
+    /// The held leases that have no term yet.
+    pub(super) fn missing(&self) -> Vec<Grant> {
+        self.held.grants().filter(|grant| !self.open.contains_key(&grant.id)).collect()
     }
 
-    /// Starts a term unless the shard has one, and returns it.
-    pub(super) fn begin(&mut self, (shard, epoch): Shard) -> Term {
-        self.open.entry(shard).or_insert_with(|| Term { shard, epoch, ended: CancellationToken::new() }).clone()
+    /// Starts a term unless the lease has one, and returns it.
+    pub(super) fn begin(&mut self, grant: Grant) -> Term {
+        self.open.entry(grant.id).or_insert_with(|| Term { grant, ended: CancellationToken::new() }).clone()
     }
 
-    /// The term of a key's shard, if there is one.
+    /// The term of a key's lease, if there is one.
     pub(super) fn of(&self, key: &ObjectKey) -> Option<&Term> {
-        self.open.get(&self.held.shard_of(key.place()))
+        self.open.get(&self.held.lease_of(key))
     }
 
     pub(super) fn len(&self) -> usize {
         self.open.len()
+    }
+}
+
+// === impl KeyFilter ===
+
+impl KeyFilter {
+    pub(super) fn new(held: Arc<Holdings>, terms: &[Term]) -> Self {
+        Self { held, leases: terms.iter().map(|term| term.grant.id).collect() }
+    }
+
+    pub(super) fn covers(&self, key: &ObjectKey) -> bool {
+        self.leases.contains(&self.held.lease_of(key))
+    }
+
+    /// Whether it covers any key of this object's shard. An object can queue the keys of other parts.
+    pub(super) fn covers_shard_of(&self, object: &ObjectKey) -> bool {
+        let shard = self.held.shard_of(object.place());
+        self.leases.iter().any(|id| id.shard == shard)
     }
 }

@@ -14,11 +14,11 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use trireme_service::actor::{ActorError, Address};
 
-use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, SetHoldings};
+use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, EnqueueAcquired, SetHoldings};
 use super::source::{Batch, Sources};
-use super::terms::{Shard, Term};
-use crate::claims::Holdings;
+use super::terms::{KeyFilter, Term};
 use crate::key::ObjectKey;
+use crate::leases::{Grant, Holdings};
 use crate::queue::{Work, WorkQueue};
 use crate::wake::Wakes;
 
@@ -41,8 +41,9 @@ impl Triggers {
         let mut held = this.sources.scope.holdings();
         loop {
             let missing = this.send(SetHoldings(held.clone())).await;
-            let syncing: FuturesUnordered<_> = missing.into_iter().map(|shard| this.sources.synced(shard)).collect();
-            let mut syncing = syncing.ready_chunks(held.shards() as usize);
+            let count = missing.len().max(1);
+            let syncing: FuturesUnordered<_> = missing.into_iter().map(|grant| this.sources.synced(grant)).collect();
+            let mut syncing = syncing.ready_chunks(count);
             tokio::select! {
                 Some(changed) = changes.next() => held = changed,
                 Some(synced) = syncing.next() => {
@@ -69,29 +70,26 @@ impl Triggers {
         tasks
     }
 
-    /// Starts work in these shards, and queues all their keys.
-    async fn begin(self: &Arc<Self>, shards: Vec<Shard>, held: &Arc<Holdings>, tasks: &mut JoinSet<()>) {
-        let terms = self.send(BeginTerms(shards)).await;
+    /// Starts work under these leases, and queues all their keys.
+    async fn begin(self: &Arc<Self>, grants: Vec<Grant>, held: &Arc<Holdings>, tasks: &mut JoinSet<()>) {
+        let terms = self.send(BeginTerms(grants)).await;
         for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
             for (index, source) in self.sources.all.iter().enumerate() {
-                if source.caught_up(&self.sources.scope, term.shard, term.epoch).now_or_never().is_none() {
+                if source.caught_up(&self.sources.scope, term.grant).now_or_never().is_none() {
                     tasks.spawn(self.clone().follow_late_source(index, term.clone(), held.clone()));
                 }
             }
         }
-        let batch = self.all_keys(&|key| {
-            let shard = held.shard_of(key.place());
-            terms.iter().any(|term| term.shard == shard)
-        });
-        self.enqueue(batch.work).await;
+        let batch = self.all_keys(Some(&KeyFilter::new(held.clone(), &terms)));
+        self.send(EnqueueAcquired(batch.work.into())).await;
     }
 
     /// Queues the keys of a source that had not synced when the term began, once it has.
     async fn follow_late_source(self: Arc<Self>, index: usize, term: Term, held: Arc<Holdings>) {
         let (source, scope) = (&self.sources.all[index], &self.sources.scope);
-        if term.ended.run_until_cancelled(source.caught_up(scope, term.shard, term.epoch)).await.is_some() {
+        if term.ended.run_until_cancelled(source.caught_up(scope, term.grant)).await.is_some() {
             let mut batch = Batch::default();
-            source.each(scope, &|key| held.shard_of(key.place()) == term.shard, &mut batch);
+            source.each(scope, Some(&KeyFilter::new(held, &[term])), &mut batch);
             self.enqueue(batch.work).await;
         }
     }
@@ -114,7 +112,7 @@ impl Triggers {
         loop {
             missed.notified().await;
             tracing::debug!(controller = self.sources.controller, "the controller fell behind; resyncing all keys");
-            let batch = self.all_keys(&|_| true);
+            let batch = self.all_keys(None);
             self.enqueue(batch.work).await;
         }
     }
@@ -123,23 +121,24 @@ impl Triggers {
     async fn resync_every(self: Arc<Self>, period: Duration) {
         loop {
             tokio::time::sleep(period).await;
-            let mut batch = self.object_keys(&|_| true);
+            let mut batch = self.object_keys(None);
             batch.work.iter_mut().for_each(|work| work.wakes = Wakes::default());
             self.enqueue(batch.work).await;
         }
     }
 
     /// The matching keys of the sources' objects, each with the cause of its object.
-    fn object_keys(&self, matches: &dyn Fn(&ObjectKey) -> bool) -> Batch {
+    fn object_keys(&self, filter: Option<&KeyFilter>) -> Batch {
         let mut batch = Batch::default();
-        self.sources.all.iter().for_each(|source| source.each(&self.sources.scope, matches, &mut batch));
+        self.sources.all.iter().for_each(|source| source.each(&self.sources.scope, filter, &mut batch));
         batch
     }
 
     /// Like [`Self::object_keys`], with the keys that belong to no object.
-    fn all_keys(&self, matches: &dyn Fn(&ObjectKey) -> bool) -> Batch {
-        let mut batch = self.object_keys(matches);
-        self.always.iter().filter(|key| matches(key)).for_each(|key| batch.add(key.clone(), Wakes::default()));
+    fn all_keys(&self, filter: Option<&KeyFilter>) -> Batch {
+        let mut batch = self.object_keys(filter);
+        let always = self.always.iter().filter(|key| filter.is_none_or(|filter| filter.covers(key)));
+        always.for_each(|key| batch.add(key.clone(), Wakes::default()));
         batch
     }
 

@@ -28,8 +28,8 @@ use super::publisher::Publisher;
 use super::reflector::{self, Listing, Reflector, WatchEvent, WatchUpdate};
 use super::replica::Replica;
 use super::waiters::{Waiter, Waiters};
-use crate::claims::Holdings;
 use crate::error::Error;
+use crate::leases::Holdings;
 use crate::object::Kept;
 use crate::runtime::offload;
 use crate::scope::Scope;
@@ -140,7 +140,7 @@ impl<K: Kept> Handler<Input<K>> for InformerActor<K> {
     fn handle(&mut self, input: Input<K>, context: &mut Context<Self>) {
         match input {
             Input::Shutdown => return context.stop(),
-            Input::HoldingsChanged(held) => self.hold(held),
+            Input::HoldingsChanged(held) => self.hold(&held),
             Input::Listed(Ok(listing)) => self.listed(listing),
             Input::Listed(Err(error)) => self.failed(Verb::List, &error),
             Input::AcquiredShardsListed(listing) => {
@@ -168,7 +168,7 @@ impl<K: Kept> InformerActor<K> {
         let resource = reflector.resource.group_resource();
         let factory = move || {
             let mut replica = Replica::resume(&reflector.resource, publisher.clone());
-            replica.hold(scope.holdings());
+            replica.hold(&scope.holdings());
             Self {
                 reflector: reflector.clone(),
                 runtime: runtime.clone(),
@@ -230,7 +230,7 @@ impl<K: Kept> InformerActor<K> {
         }
     }
 
-    fn hold(&mut self, held: Arc<Holdings>) {
+    fn hold(&mut self, held: &Holdings) {
         let lost = self.replica.hold(held);
         // Events of lost shards are harmless for a while.
         if lost && let Phase::Watching(watch) = &mut self.phase {

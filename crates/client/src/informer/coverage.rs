@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use trireme_machinery::shard::{Range, Selector};
 
-use crate::claims::Holdings;
+use crate::leases::Holdings;
 
 /// The revision of an informer that has not listed yet.
 pub(super) const UNSYNCED: i64 = -1;
@@ -60,12 +60,11 @@ impl Coverage {
         self.shards.iter().map(|(shard, listed)| (*shard, listed.epoch))
     }
 
-    /// Applies new holdings. Drops the shards that were lost or reacquired, and returns whether there were any. A shard
-    /// stays during its handover.
+    /// Applies new holdings. Drops the shards that were lost or reacquired, and returns whether there were any.
     pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
         let before = self.shards.len();
         let renumbered = held.shards() != self.held.shards();
-        self.shards.retain(|shard, listed| !renumbered && held.kept(*shard) == Some(listed.epoch));
+        self.shards.retain(|shard, listed| !renumbered && held.epoch(*shard) == Some(listed.epoch));
         self.held = held;
         self.shards.len() < before
     }
@@ -75,9 +74,9 @@ impl Coverage {
         Holdings::new(self.held.shards(), self.shards())
     }
 
-    /// Whether the shard is held in this epoch, or is being handed over.
+    /// Whether the shard is held in this epoch.
     pub(super) fn wants(&self, (shard, epoch): &ShardEpoch) -> bool {
-        self.held.kept(*shard) == Some(*epoch)
+        self.held.epoch(*shard) == Some(*epoch)
     }
 
     /// The shards that are held and have not been listed yet.

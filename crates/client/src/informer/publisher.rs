@@ -11,7 +11,7 @@ use super::event::{Change, Event};
 use super::snapshot::Snapshot;
 use super::store::Store;
 use super::subscription::Subscriber;
-use crate::claims::Holdings;
+use crate::leases::Holdings;
 use crate::object::Kept;
 
 pub(super) struct Publisher<K> {

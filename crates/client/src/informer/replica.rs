@@ -11,8 +11,8 @@ use super::event::Change;
 use super::publisher::{Origin, Publisher, Update};
 use super::reflector::{Decoded, Listing, WatchEvent};
 use super::snapshot::{Entry, Snapshot};
-use crate::claims::Holdings;
 use crate::key::ObjectKey;
+use crate::leases::Holdings;
 use crate::object::{ApiResource, Kept};
 
 pub(super) struct Replica<K> {
@@ -36,8 +36,8 @@ impl<K: Kept> Replica<K> {
     }
 
     /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
-    pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
-        if !self.coverage.hold(held) {
+    pub(super) fn hold(&mut self, held: &Holdings) -> bool {
+        if !self.coverage.hold(Arc::new(held.cached())) {
             return false;
         }
         self.publish_coverage();

@@ -70,6 +70,11 @@ impl<K: Clone + Eq + Hash> Queue<K> {
         }
     }
 
+    /// Moves the `count` oldest ready keys behind the others.
+    pub(crate) fn postpone(&mut self, count: usize) {
+        self.ready.rotate_left(count.min(self.ready.len()));
+    }
+
     /// Queues a key at a later time. Of two times for one key, the earlier applies.
     pub(crate) fn add_at(&mut self, mut work: Work<K>, mut due: Instant) {
         if let Some(slot) = self.slots.remove(&work.key)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::meta;
-use trireme_machinery::shard::{self, Range, SELECTOR};
+use trireme_machinery::shard::{self, PART, Range, SELECTOR, SPLIT};
 use trireme_machinery::status::{self, Details, Reason, Status};
 use trireme_proto::resources::v1::Fence;
 
@@ -25,7 +25,7 @@ impl Engine {
         keys::key(&self.root, "leases", NAMESPACE, &fence.claim)
     }
 
-    /// Rejects a write outside the lease's shard.
+    /// Rejects a write outside the lease's shard, or for a key in another part of a split shard.
     pub(crate) async fn check_shard(&self, context: &Context, fence: &Fence, write: &Write<'_>) -> Result<(), Status> {
         let Some(record) = self.shard_lease(context, fence).await? else {
             // The lease was deleted or has a new epoch. The transaction reports that.
@@ -39,7 +39,14 @@ impl Engine {
             let reason = format!("shard lease {} covers {keys}, which does not include {what}", fence.claim);
             Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
         };
-        match fence.key.split_once('/') {
+        let key = fence.key.split_once('/');
+        if annotations.get(SPLIT).is_some() {
+            let part = key.and_then(|(namespace, name)| shard::part(namespace, name));
+            if part != annotations.get(PART).and_then(|part| part.parse().ok()) {
+                return outside(format!("{}, a key of another part", fence.key));
+            }
+        }
+        match key {
             Some((namespace, _)) if !keys.holds(namespace) => outside(fence.key.clone()),
             _ if !keys.holds(shard_key(write)) => outside("the written object".to_owned()),
             _ => Ok(()),

@@ -26,7 +26,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     fn controller(&self, name: &'static str) -> Controller {
-        Controller::new(name).claim(&self.lease)
+        Controller::new(name).lease(&self.lease)
     }
 
     fn event_recorder(&self, component: &str) -> EventRecorder {

@@ -74,7 +74,7 @@ fn controller(
     events: &EventRecorder,
     timeout: Duration,
 ) -> (Controller, Arc<dyn Reconciler>) {
-    let mut controller = cluster.leading(NAME).patience(timeout);
+    let mut controller = cluster.leading(NAME).sync_timeout(timeout);
     for informer in graph.informers() {
         let (graph, resource) = (graph.clone(), informer.resource().clone());
         controller = controller.watch_changes(informer, move |change| graph.woken(&resource, change));

@@ -56,7 +56,7 @@ fn controller(
     quotas: &Informer<CachedQuota>,
     sources: &Sources,
 ) -> (Controller, Arc<dyn Reconciler>) {
-    let mut controller = cluster.controller(NAME).patience(TIMEOUT).watch(quotas, |quota| vec![quota.key()]);
+    let mut controller = cluster.controller(NAME).sync_timeout(TIMEOUT).watch(quotas, |quota| vec![quota.key()]);
     let period = cluster.config.resource_quota_sync_period;
     if !period.is_zero() {
         controller = controller.resync(period);

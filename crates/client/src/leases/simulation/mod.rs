@@ -1,9 +1,10 @@
 //! A deterministic simulation of failing workers, which runs the production code on an in-memory store and tokio's paused
 //! clock. Workers start, shut down, crash, and freeze beyond their leases; messages are lost, delayed and duplicated;
-//! controllers write keys in their shards. One seed determines everything.
+//! shards grow and shrink, so that they are split and merged; controllers write keys under their leases. One seed determines everything.
 //!
-//! It checks that a key's epoch never decreases and always matches its shard's lease, that no shard is unowned for longer
-//! than the lease duration plus two seconds while a worker is healthy, and that the shards end up evenly assigned.
+//! It checks that a key's epoch never decreases and always matches the one lease that covers it, that no lease is unowned
+//! for longer than the lease duration plus two seconds while a worker is healthy, and that shards and parts end up evenly
+//! assigned.
 //!
 //! A failure prints its seed. To run one seed, or many (10,000 take a few minutes):
 //!
@@ -13,6 +14,7 @@
 //! ```
 
 mod store;
+mod worker;
 mod world;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,6 +53,8 @@ fn invariants_hold_for_every_seed() {
                     let outcome = simulate(seed, true);
                     let mut all = all.lock();
                     (all.written, all.rejected) = (all.written + outcome.written, all.rejected + outcome.rejected);
+                    all.written_in_parts += outcome.written_in_parts;
+                    all.merges += outcome.merges;
                     all.violation =
                         all.violation.take().or(outcome.violation.map(|violation| format!("seed {seed}: {violation}")));
                 }
@@ -61,7 +65,7 @@ fn invariants_hold_for_every_seed() {
     assert_eq!(all.violation, None, "TRIREME_SEED runs one seed alone");
     // Otherwise the simulation tested nothing.
     assert!(all.written > 0, "{all:?}");
-    assert!(seeds.end - seeds.start < 100 || all.rejected > 0, "{all:?}");
+    assert!(seeds.end - seeds.start < 100 || all.rejected.min(all.written_in_parts).min(all.merges) > 0, "{all:?}");
 }
 
 #[test]
@@ -72,6 +76,6 @@ fn detects_a_store_that_ignores_fences() {
 
 #[test]
 fn a_seed_is_deterministic() {
-    let outcome = || format!("{:?}", simulate(7, true));
+    let outcome = || format!("{:?}", simulate(16, true));
     assert_eq!(outcome(), outcome());
 }

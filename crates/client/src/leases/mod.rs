@@ -2,7 +2,7 @@
 //!
 //! Each worker renews a Lease of its own as a heartbeat, under an identity that is new at each start. Each shard has a
 //! record, also a Lease, which is written only when the shard moves. Its revision is the epoch that fences every write in
-//! the shard. Workers read the whole group with one linearizable list ([`leases`]) and derive the same assignment from it
+//! the shard. Workers read the whole group with one linearizable list ([`api_records`]) and derive the same assignment from it
 //! ([`balance`]).
 //!
 //! - A shard is free when its holder has no Lease. It is acquired in a transaction that compares the record and checks that
@@ -15,8 +15,9 @@
 //!   timed out.
 //! - A worker that paused because it could not renew rewrites its records before it resumes, which fences its own writes
 //!   still in flight.
-//! - Workers that run different controllers ([`Settings::doing`]) never hold shards at the same time.
+//! - Workers that run different controllers ([`Settings::controller_set`]) never hold shards at the same time.
 //! - While a healthy worker exists, no shard is unowned for longer than the lease duration plus two seconds.
+//! - A shard that is too large for one worker is [`split`] into parts, whose leases follow the same rules.
 //!
 //! Losing a lease only pauses a worker, which keeps trying to acquire shards. Safety does not depend on its noticing,
 //! because the store rejects its writes.
@@ -24,11 +25,13 @@
 //! With an API server that does not support fences there is one shard and a plain leader [`election`].
 
 mod actor;
+mod api_records;
 mod balance;
 mod election;
+mod encoding;
 mod expiry;
 pub(crate) mod holdings;
-mod leases;
+mod id;
 mod manager;
 mod overview;
 mod protocol;
@@ -36,6 +39,7 @@ mod record;
 mod settings;
 #[cfg(test)]
 mod simulation;
+mod split;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,17 +50,20 @@ use trireme_service::actor::Address;
 use uuid::Uuid;
 
 use self::actor::LeaseActor;
+use self::api_records::ApiRecords;
 use self::election::Election;
-use self::leases::Leases;
 use self::manager::LeaseManager;
 use self::protocol::{Protocol, Shared};
 use self::settings::Names;
 use crate::client::Client;
+use crate::key::ObjectKey;
 use crate::runtime::StopOnDrop;
 use crate::tasks::Tasks;
 
+pub(crate) use holdings::Grant;
 pub use holdings::{Hold, Holdings};
-pub use overview::{Overview, ShardOverview, WorkerOverview};
+pub(crate) use id::LeaseId;
+pub use overview::{Overview, ShardOverview, Share, SplitOverview, WorkerOverview, shares};
 pub use settings::Settings;
 
 /// A handle to a worker's shard leases.
@@ -67,7 +74,9 @@ pub struct ShardLease {
     state: watch::Receiver<Arc<Holdings>>,
     overview: watch::Receiver<Arc<overview::Observation>>,
     keys: watch::Sender<Arc<record::Keys>>,
-    fenced_off: Arc<Notify>,
+    sizes: watch::Sender<Arc<record::Keys>>,
+    split_threshold: u64,
+    poll_now: Arc<Notify>,
     /// `None` if a test controls the holdings.
     actor: Option<Address<LeaseActor>>,
 }
@@ -82,42 +91,46 @@ impl ShardLease {
     pub fn start(client: &Client, settings: Settings, tasks: &Tasks) -> Self {
         let identity: Arc<str> = format!("{}_{}", settings.host, Uuid::new_v4()).into();
         let shards = if client.fences() { settings.shards } else { 1 };
-        let (lease, shared) = Self::new(&settings.names, identity.clone(), shards, tasks.token());
-        let (client, names) = (client.clone(), lease.names.clone());
+        let (lease, shared) = Self::new(&settings, identity.clone(), shards, tasks.token());
+        let client = client.clone();
         let create = move |shared, restarted| -> Box<dyn Protocol> {
             if !client.fences() {
                 return Box::new(Election::new(&client, settings.clone(), identity.clone(), shared));
             }
-            let records = Leases::new(&client, &names, &settings);
+            let records = ApiRecords::new(&client, &settings);
             let manager = LeaseManager::new(records, &settings, identity.clone(), shared);
             Box::new(if restarted { manager.restarted() } else { manager })
         };
         let actor = LeaseActor::spawn(lease.names.group(), shared, create);
         // Shutdown waits until the actor has released the shards, so that the next worker need not wait for an expiry.
         let guard = StopOnDrop(actor.clone());
-        tasks.spawn_to_end("claim", async move { guard.stopped().await });
+        tasks.spawn_to_end("lease", async move { guard.stopped().await });
         Self { actor: Some(actor), ..lease }
     }
 
-    fn new(names: &Names, identity: Arc<str>, shards: u32, shutdown: &CancellationToken) -> (Self, Shared) {
+    fn new(settings: &Settings, identity: Arc<str>, shards: u32, shutdown: &CancellationToken) -> (Self, Shared) {
         let (publish, state) = watch::channel(Arc::new(Holdings::new(shards, [])));
         let (publish_overview, overview) = watch::channel(Arc::default());
         let (keys, key_counts) = watch::channel(Arc::default());
-        let fenced_off = Arc::new(Notify::new());
+        let (sizes, current_sizes) = watch::channel(Arc::default());
+        let poll_now = Arc::new(Notify::new());
         let lease = Self {
-            names: Arc::new(names.clone()),
+            names: Arc::new(settings.names.clone()),
             identity,
             state,
             overview,
             keys,
-            fenced_off: fenced_off.clone(),
+            sizes,
+            split_threshold: settings.split_threshold,
+            poll_now: poll_now.clone(),
             actor: None,
         };
         let shared = Shared {
             state: publish,
             overview: publish_overview,
             keys: key_counts,
-            fenced_off,
+            sizes: current_sizes,
+            poll_now,
             shutdown: shutdown.clone(),
         };
         (lease, shared)
@@ -126,8 +139,8 @@ impl ShardLease {
     /// A lease whose holdings the caller controls, for tests. Its records are named `trireme-test-SHARD`.
     #[must_use]
     pub fn holding(state: watch::Receiver<Arc<Holdings>>) -> Self {
-        let names = Names::Shards("trireme-test".to_owned());
-        let (lease, _) = Self::new(&names, "test".into(), 1, &CancellationToken::new());
+        let settings = Settings::sharded("trireme-test", 1, "");
+        let (lease, _) = Self::new(&settings, "test".into(), 1, &CancellationToken::new());
         Self { state, ..lease }
     }
 
@@ -149,10 +162,17 @@ impl ShardLease {
         self.state.clone()
     }
 
-    /// Starts an operation on `partition_key`, or returns `None` if its shard is not held.
+    /// Starts an operation on `partition_key`, or returns `None` if its shard is not held. In a split shard, this covers
+    /// none of the parts.
     #[must_use]
     pub fn enter(&self, partition_key: &str) -> Option<Hold> {
-        Hold::enter(&self.names, &self.state, partition_key)
+        self.enter_key(&ObjectKey::cluster(partition_key))
+    }
+
+    /// Starts an operation on a key, or returns `None` if its shard or part is not held.
+    #[must_use]
+    pub fn enter_key(&self, key: &ObjectKey) -> Option<Hold> {
+        Hold::enter(&self.names, &self.state, key)
     }
 
     /// Waits until work at `partition_key` may begin.
@@ -171,15 +191,38 @@ impl ShardLease {
     }
 
     /// A write was fenced off: read the records again at once.
-    pub fn doubt(&self) {
+    pub fn report_fenced_write(&self) {
         metrics::counter!("trireme_claims_refused_total", "claims" => self.names.group().to_owned()).increment(1);
-        self.fenced_off.notify_one();
+        self.poll_now.notify_one();
     }
 
     /// Reports the key counts of held shards, by which workers balance. Pass only shards that were counted in full; the
     /// others keep their count from their last move.
-    pub fn weigh(&self, keys: BTreeMap<u32, u64>) {
+    pub fn report_key_counts(&self, keys: BTreeMap<u32, u64>) {
         self.keys.send_replace(Arc::new(keys));
+    }
+
+    /// Sets the current key counts of held shards, which decide splits and merges. Unlike those of
+    /// [`Self::report_key_counts`], they need not be stable.
+    pub fn set_sizes(&self, keys: BTreeMap<u32, u64>) {
+        let large = |keys: &record::Keys| keys.values().filter(|keys| **keys >= self.split_threshold).count();
+        let keys = Arc::new(keys);
+        let before = self.sizes.send_replace(keys.clone());
+        if self.split_threshold > 0 && large(&keys) > large(&before) {
+            self.poll_now.notify_one();
+        }
+    }
+
+    /// The former name of [`Self::report_fenced_write`].
+    #[deprecated(note = "renamed to `report_fenced_write`")]
+    pub fn doubt(&self) {
+        self.report_fenced_write();
+    }
+
+    /// The former name of [`Self::report_key_counts`].
+    #[deprecated(note = "renamed to `report_key_counts`")]
+    pub fn weigh(&self, keys: BTreeMap<u32, u64>) {
+        self.report_key_counts(keys);
     }
 
     /// The assignment of shards, as last read.
@@ -187,6 +230,12 @@ impl ShardLease {
     pub fn overview(&self) -> Overview {
         let observation = self.overview.borrow().clone();
         observation.overview(self.names.group(), &self.identity)
+    }
+
+    /// The split shards, as last read.
+    #[must_use]
+    pub fn splits(&self) -> Vec<SplitOverview> {
+        self.overview.borrow().splits()
     }
 
     /// Makes the lease's actor panic, and waits until it has been restarted. Tests of recovery use this.

@@ -2,6 +2,7 @@
 //!
 //! A protocol knows nothing of actors, so the simulation can drive it on a paused clock.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -10,7 +11,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::holdings::Holdings;
+use super::holdings::{Holdings, Term};
+use super::id::LeaseId;
 use super::overview::Observation;
 use super::record::Keys;
 
@@ -27,7 +29,7 @@ pub(super) trait Protocol: Send + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, actix::Message)]
 #[rtype(result = "()")]
 pub(super) enum Trigger {
-    /// The Leases should be read again, because the interval has passed or a write was fenced off.
+    /// The Leases should be read again, because the interval has passed or [`Shared::poll_now`] was notified.
     Poll,
     /// The work in a shard that is being handed over has finished.
     Drained,
@@ -40,9 +42,12 @@ pub(super) enum Trigger {
 pub(super) struct Shared {
     pub(super) state: watch::Sender<Arc<Holdings>>,
     pub(super) overview: watch::Sender<Arc<Observation>>,
+    /// The key counts to report to other workers.
     pub(super) keys: watch::Receiver<Arc<Keys>>,
-    /// Notified when a write was fenced off.
-    pub(super) fenced_off: Arc<Notify>,
+    /// The current key counts, which decide splits and merges.
+    pub(super) sizes: watch::Receiver<Arc<Keys>>,
+    /// Notified when a write was fenced off, or a shard has grown large enough to be split.
+    pub(super) poll_now: Arc<Notify>,
     pub(super) shutdown: CancellationToken,
 }
 
@@ -53,17 +58,22 @@ impl Shared {
         next_poll: Instant,
         drained: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, Trigger> {
-        let (shutdown, fenced_off) = (self.shutdown.clone(), self.fenced_off.clone());
+        let (shutdown, poll_now) = (self.shutdown.clone(), self.poll_now.clone());
         async move {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => Trigger::Shutdown,
                 () = drained => Trigger::Drained,
-                () = fenced_off.notified() => Trigger::Poll,
+                () = poll_now.notified() => Trigger::Poll,
                 () = tokio::time::sleep_until(next_poll) => Trigger::Poll,
             }
         }
         .boxed()
+    }
+
+    /// Publishes the held leases to this process.
+    pub(super) fn publish(&self, shards: u32, held: BTreeMap<LeaseId, Term>) {
+        self.state.send_modify(|holdings| *holdings = Arc::new(holdings.then(shards, held)));
     }
 
     /// Publishes that no shard is held, which stops all work.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::id::LeaseId;
 use crate::clock::Clock;
 
 /// The settings of a shard lease.
@@ -13,6 +14,8 @@ pub struct Settings {
     pub(super) shards: u32,
     /// Only workers with the same value share shards.
     pub(super) controller_set: Arc<str>,
+    /// The number of keys from which a shard may be split; 0 if this worker splits none.
+    pub(super) split_threshold: u64,
     /// First part of the worker's identity, usually the host name.
     pub(super) host: String,
     /// The lease duration.
@@ -32,7 +35,7 @@ pub(super) const UNSHARED: &str = "alone";
 pub(super) enum Names {
     /// One record with this name.
     Single(String),
-    /// One record per shard: this prefix and the shard's number.
+    /// One record per lease: this prefix and the [`LeaseId`].
     Shards(String),
 }
 
@@ -43,17 +46,17 @@ impl Names {
         }
     }
 
-    pub(super) fn record(&self, shard: u32) -> String {
+    pub(super) fn record(&self, id: LeaseId) -> String {
         match self {
             Self::Single(name) => name.clone(),
-            Self::Shards(group) => format!("{group}-{shard}"),
+            Self::Shards(group) => format!("{group}-{id}"),
         }
     }
 
-    pub(super) fn shard(&self, record: &str) -> Option<u32> {
+    pub(super) fn id(&self, record: &str) -> Option<LeaseId> {
         match self {
-            Self::Single(name) => (name == record).then_some(0),
-            Self::Shards(group) => record.strip_prefix(group)?.strip_prefix('-')?.parse().ok(),
+            Self::Single(name) => (name == record).then_some(LeaseId::of_shard(0)),
+            Self::Shards(group) => LeaseId::parse(record.strip_prefix(group)?.strip_prefix('-')?),
         }
     }
 }
@@ -77,6 +80,7 @@ impl Settings {
             names,
             shards,
             controller_set: Arc::default(),
+            split_threshold: 0,
             host,
             duration: Duration::from_secs(10),
             clock: Clock::system(),
@@ -86,15 +90,40 @@ impl Settings {
     /// Shares only with workers that pass the same value, since a shard's holder does all the work in it. Other workers
     /// wait until the earlier ones have exited.
     #[must_use]
-    pub fn doing(mut self, what: &str) -> Self {
-        self.controller_set = what.into();
+    pub fn controller_set(mut self, controllers: &str) -> Self {
+        self.controller_set = controllers.into();
         self
     }
 
     /// Disables sharing: one worker holds everything, and the others stand by.
     #[must_use]
+    pub fn exclusive(self) -> Self {
+        self.controller_set(UNSHARED)
+    }
+
+    /// Splits a shard among all workers if it has at least this many keys ([`super::ShardLease::set_sizes`]) and more than
+    /// one worker's share. With 0, the default, this worker splits none.
+    ///
+    /// A worker from before splits existed would take a split shard for a whole one, so it must have another
+    /// [`Self::controller_set`].
+    #[must_use]
+    pub fn split_threshold(mut self, keys: u64) -> Self {
+        self.split_threshold = keys;
+        self
+    }
+
+    /// The former name of [`Self::controller_set`].
+    #[deprecated(note = "renamed to `controller_set`")]
+    #[must_use]
+    pub fn doing(self, controllers: &str) -> Self {
+        self.controller_set(controllers)
+    }
+
+    /// The former name of [`Self::exclusive`].
+    #[deprecated(note = "renamed to `exclusive`")]
+    #[must_use]
     pub fn alone(self) -> Self {
-        self.doing(UNSHARED)
+        self.exclusive()
     }
 
     /// Sets the lease duration.

@@ -10,9 +10,10 @@ use rand::rngs::StdRng;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 
-use crate::claims::Hold;
-use crate::claims::record::{GroupSnapshot, Heartbeat, Keys, Move, Record, Records};
 use crate::error::Error;
+use crate::leases::Hold;
+use crate::leases::id::LeaseId;
+use crate::leases::record::{GroupSnapshot, Heartbeat, Keys, Layout, Move, Record, Records};
 
 /// The store.
 #[derive(Debug)]
@@ -25,6 +26,10 @@ pub(super) struct Store {
     fenced: bool,
     pub(super) rejected: usize,
     pub(super) written: usize,
+    /// How many of those writes were under the lease of a part.
+    pub(super) written_in_parts: usize,
+    /// How many merges were completed.
+    pub(super) merges: usize,
     pub(super) violation: Option<String>,
 }
 
@@ -35,7 +40,8 @@ enum Request {
     Renew { worker: Arc<str>, before: i64, keys: Arc<Keys> },
     DeleteWorker { worker: Arc<str>, revision: i64 },
     Assign(Move),
-    Write { key: usize, shard: u32, epoch: i64, work: u64 },
+    Delete { id: LeaseId, epoch: i64 },
+    Write { key: usize, id: LeaseId, epoch: i64, work: u64 },
 }
 
 fn conflict() -> Error {
@@ -54,13 +60,15 @@ impl Store {
             fenced,
             rejected: 0,
             written: 0,
+            written_in_parts: 0,
+            merges: 0,
             violation: None,
         }
     }
 
-    /// The revision of a shard's lease record.
-    pub(super) fn epoch(&self, shard: u32) -> i64 {
-        self.snapshot.claims.get(&shard).map_or(0, |lease| lease.epoch)
+    /// The revision of a lease's record.
+    fn epoch(&self, id: LeaseId) -> i64 {
+        self.snapshot.records.get(&id).map_or(0, |lease| lease.epoch)
     }
 
     fn apply(&mut self, request: &Request) -> Result<i64, Error> {
@@ -84,23 +92,34 @@ impl Store {
                 self.snapshot.workers.remove(worker);
             }
             Request::Assign(to) => {
-                let before = self.snapshot.claims.get(&to.shard);
-                let vacant = before.is_none_or(|before| !self.snapshot.workers.contains_key(&before.holder));
-                if self.epoch(to.shard) != to.before.as_ref().map_or(0, |before| before.epoch) || to.vacant && !vacant {
+                let vacant =
+                    to.before.as_ref().is_none_or(|before| !self.snapshot.workers.contains_key(&before.holder));
+                if self.epoch(to.id) != to.before.as_ref().map_or(0, |before| before.epoch) || to.vacant && !vacant {
                     return Err(conflict());
                 }
-                let record = Record { holder: to.to.clone(), epoch: next, since: None, keys: to.keys, moves: 0 };
-                self.snapshot.claims.insert(to.shard, record);
+                let (holder, layout) = (to.to.clone(), to.layout);
+                let record = Record { holder, epoch: next, layout, since: None, keys: to.keys, moves: 0 };
+                let before = self.snapshot.records.insert(to.id, record);
+                self.merges +=
+                    usize::from(layout == Layout::Whole && before.is_some_and(|before| before.layout != layout));
             }
-            Request::Write { key, shard, epoch, work } => {
-                let lease = self.epoch(*shard);
+            Request::Delete { id, epoch } => {
+                if self.epoch(*id) != *epoch {
+                    return Err(conflict());
+                }
+                self.snapshot.records.remove(id);
+            }
+            Request::Write { key, id, epoch, work } => {
+                let lease = self.epoch(*id);
                 if self.fenced && lease != *epoch {
                     self.rejected += 1;
                     return Err(conflict());
                 }
                 let (last, after) = self.keys.insert(*key, (*epoch, *work)).unwrap_or_default();
                 let wrong = if lease != *epoch || last > *epoch {
-                    Some(format!("after {last}, while the claim of shard {shard} is at {lease}"))
+                    Some(format!("after {last}, while lease {id} is at {lease}"))
+                } else if id.part.is_some() == (self.snapshot.layout(id.shard) == Layout::Whole) {
+                    Some(format!("under lease {id}, while its shard is {:?}", self.snapshot.layout(id.shard)))
                 } else {
                     // An aborted write may still be in flight.
                     (last == *epoch && after > *work).then(|| format!("by work {work} after {after}"))
@@ -109,6 +128,7 @@ impl Store {
                     self.violation.get_or_insert(format!("key {key} is written in epoch {epoch} {wrong}"));
                 }
                 self.written += 1;
+                self.written_in_parts += usize::from(id.part.is_some());
             }
         }
         self.revision = next;
@@ -167,7 +187,7 @@ impl Connection {
 
     /// A controller's write of a key. Once sent, it arrives even if the caller has stopped waiting.
     pub(super) async fn write(&self, key: usize, hold: &Hold, work: u64) -> Result<(), Error> {
-        let request = Request::Write { key, shard: hold.shard(), epoch: hold.epoch(), work };
+        let request = Request::Write { key, id: hold.id, epoch: hold.epoch(), work };
         let connection = self.clone();
         let sent = tokio::spawn(async move { connection.transmit(|store| store.apply(&request)).await? });
         sent.await.map_err(Error::disconnected)?.map(drop)
@@ -193,5 +213,9 @@ impl Records for Connection {
 
     async fn assign(&self, to: &Move) -> Result<i64, Error> {
         self.request(Request::Assign(to.clone())).await
+    }
+
+    async fn delete(&self, id: LeaseId, epoch: i64) -> Result<(), Error> {
+        self.request(Request::Delete { id, epoch }).await.map(drop)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use super::id::LeaseId;
 use super::settings::UNSHARED;
 use crate::error::Error;
 
@@ -18,17 +19,56 @@ pub(super) type Keys = BTreeMap<u32, u64>;
 pub(super) struct GroupSnapshot {
     /// The shard count, or `None` if it is not fixed yet.
     pub(super) shards: Option<u32>,
-    /// By shard.
-    pub(super) claims: BTreeMap<u32, Record>,
+    pub(super) records: BTreeMap<LeaseId, Record>,
     /// The live and recently expired workers, by identity.
     pub(super) workers: BTreeMap<Arc<str>, Heartbeat>,
 }
 
 impl GroupSnapshot {
-    /// The shard's holder: the worker in its record, if that has a Lease.
-    pub(super) fn holder(&self, shard: u32) -> Option<&Arc<str>> {
-        let holder = &self.claims.get(&shard)?.holder;
+    /// The lease's holder: the worker in its record, if that has a Lease.
+    pub(super) fn holder(&self, id: LeaseId) -> Option<&Arc<str>> {
+        let holder = &self.records.get(&id)?.holder;
         self.workers.get_key_value(holder).map(|(holder, _)| holder)
+    }
+
+    /// Whether the record assigns the lease to this worker in this epoch.
+    pub(super) fn assigns(&self, id: LeaseId, worker: &str, epoch: i64) -> bool {
+        self.records.get(&id).is_some_and(|record| *record.holder == *worker && record.epoch == epoch)
+    }
+
+    /// The shard's layout. If its record was deleted, any parts must be merged before it is whole again.
+    pub(super) fn layout(&self, shard: u32) -> Layout {
+        match self.records.get(&LeaseId::of_shard(shard)) {
+            Some(record) => record.layout,
+            None if self.parts(shard).next().is_some() => Layout::Merging,
+            None => Layout::Whole,
+        }
+    }
+
+    /// The shards that are split.
+    pub(super) fn split_shards(&self) -> impl Iterator<Item = u32> {
+        let is_split = |(id, record): &(&LeaseId, &Record)| id.part.is_none() && record.layout.is_split();
+        self.records.iter().filter(is_split).map(|(id, _)| id.shard)
+    }
+
+    /// The leases that should have a holder.
+    pub(super) fn lease_ids(&self, shards: u32) -> impl Iterator<Item = LeaseId> {
+        (0..shards).map(LeaseId::of_shard).chain(self.split_shards().flat_map(LeaseId::of_parts))
+    }
+
+    /// The records of a shard's parts, including obsolete ones.
+    pub(super) fn parts(&self, shard: u32) -> impl Iterator<Item = (&LeaseId, &Record)> {
+        self.records.range(LeaseId { shard, part: Some(0) }..=LeaseId { shard, part: Some(u32::MAX) })
+    }
+
+    /// Clears the holders of parts that do not belong to their shard's current split.
+    pub(super) fn void_obsolete_parts(&mut self) {
+        let splits: BTreeMap<u32, Layout> = self.split_shards().map(|shard| (shard, self.layout(shard))).collect();
+        for (id, record) in &mut self.records {
+            if id.part.is_some() && splits.get(&id.shard) != Some(&record.layout) {
+                record.holder = Arc::default();
+            }
+        }
     }
 
     /// An incompatible worker that started before this one. `own` is whether this one has a Lease.
@@ -42,19 +82,39 @@ impl GroupSnapshot {
 
     /// A shard's key count, from its holder or else from its last move.
     pub(super) fn keys(&self, shard: u32) -> u64 {
-        let Some(record) = self.claims.get(&shard) else { return 0 };
+        let Some(record) = self.records.get(&LeaseId::of_shard(shard)) else { return 0 };
         let reported = self.workers.get(&record.holder).and_then(|worker| worker.keys.get(&shard));
         reported.copied().unwrap_or(record.keys)
     }
 }
 
-/// A shard's lease record.
+/// How a shard's keys are divided among leases.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// The shard's lease covers all of them.
+    #[default]
+    Whole,
+    /// Each part has a lease. The number identifies this split: it is the epoch of the record that it replaced.
+    Split(i64),
+    /// The parts' leases are being deleted, and nothing covers their keys.
+    Merging,
+}
+
+impl Layout {
+    pub(super) fn is_split(self) -> bool {
+        matches!(self, Self::Split(_))
+    }
+}
+
+/// The record of a lease.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Record {
     /// The last holder; empty if there is none.
     pub(super) holder: Arc<str>,
     /// Its revision.
     pub(super) epoch: i64,
+    /// The layout of its shard when it was written.
+    pub(super) layout: Layout,
     /// When it moved.
     pub(super) since: Option<Timestamp>,
     /// How many keys there were then.
@@ -72,17 +132,17 @@ pub(super) struct Heartbeat {
     pub(super) duration: Duration,
     /// How many keys it counts in the shards that it has.
     pub(super) keys: Arc<Keys>,
-    /// Its set of controllers ([`super::Settings::doing`]).
+    /// Its set of controllers ([`super::Settings::controller_set`]).
     pub(super) controller_set: Arc<str>,
     /// When its Lease was created.
     pub(super) since: Option<Timestamp>,
 }
 
-/// The move of a shard to another worker.
+/// A new version of a record, with another holder or layout.
 #[derive(Debug, Clone)]
 pub(super) struct Move {
-    /// The shard.
-    pub(super) shard: u32,
+    pub(super) id: LeaseId,
+    pub(super) layout: Layout,
     /// The shard count.
     pub(super) shards: u32,
     /// The record as it was read, on which the write is conditional. `None` if there was none.
@@ -110,8 +170,10 @@ pub(super) trait Records: Send + Sync + 'static {
     ) -> impl Future<Output = Result<i64, Error>> + Send;
     /// Deletes a worker's Lease if it has this revision, or unconditionally for 0.
     fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> impl Future<Output = Result<(), Error>> + Send;
-    /// Writes a shard's new holder, and returns the new epoch.
+    /// Writes a record, and returns the new epoch.
     fn assign(&self, to: &Move) -> impl Future<Output = Result<i64, Error>> + Send;
+    /// Deletes a record if it has this epoch.
+    fn delete(&self, id: LeaseId, epoch: i64) -> impl Future<Output = Result<(), Error>> + Send;
 }
 
 #[cfg(test)]

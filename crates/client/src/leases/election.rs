@@ -12,12 +12,14 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use tokio::time::Instant;
 
+use super::api_records::ApiRecords;
+use super::encoding::{NAMESPACE, duration, seconds};
 use super::expiry::ExpiryTracker;
-use super::holdings::{Holdings, Term};
-use super::leases::{Leases, NAMESPACE, duration, seconds};
+use super::holdings::Term;
+use super::id::LeaseId;
 use super::overview::Observation;
 use super::protocol::{Protocol, Shared, Trigger};
-use super::record::{GroupSnapshot, Heartbeat, Record, Records as _};
+use super::record::{GroupSnapshot, Heartbeat, Layout, Record, Records as _};
 use super::settings::{Names, Settings};
 use crate::api::Api;
 use crate::client::Client;
@@ -28,7 +30,7 @@ use crate::params::PostParams;
 pub(super) struct Election {
     leases: Api<Lease>,
     /// The Leases of workers that use fences.
-    fenced: Leases,
+    fenced: ApiRecords,
     settings: Settings,
     identity: Arc<str>,
     shared: Shared,
@@ -49,7 +51,7 @@ impl Protocol for Election {
             return self.poll().await;
         }
         if tokio::time::timeout(Duration::from_secs(2), self.release()).await.is_err() {
-            tracing::debug!(claim = self.name(), "timed out releasing the leader lease");
+            tracing::debug!(lease = self.name(), "timed out releasing the leader lease");
         }
     }
 
@@ -61,14 +63,11 @@ impl Protocol for Election {
 impl Election {
     pub(super) fn new(client: &Client, settings: Settings, identity: Arc<str>, shared: Shared) -> Self {
         if let Names::Shards(group) = &settings.names {
-            tracing::info!(
-                claims = group,
-                "the API server does not fence writes: one worker leads, the others stand by"
-            );
+            tracing::info!(group, "the API server does not fence writes: one worker leads, the others stand by");
         }
         Self {
             leases: client.namespaced(NAMESPACE),
-            fenced: Leases::new(client, &Arc::new(settings.names.clone()), &settings),
+            fenced: ApiRecords::new(client, &settings),
             identity,
             shared,
             record: None,
@@ -92,7 +91,7 @@ impl Election {
             Err(_) => Some(Error::disconnected("request timed out")),
         };
         if let Some(error) = failure {
-            tracing::debug!(claim = self.name(), %error, "leader election round failed");
+            tracing::debug!(lease = self.name(), %error, "leader election round failed");
         }
         // Well before another may take over.
         if self.renewed.elapsed() > self.settings.duration * 2 / 3 {
@@ -128,8 +127,8 @@ impl Election {
         if self.term.is_none() {
             // The record changes with every renewal, so the epoch is the revision of the first write.
             let epoch = written.revision();
-            tracing::info!(claim = self.name(), identity = %self.identity, epoch, "acquired the leader lease");
-            self.term = Some(Term::new(epoch));
+            tracing::info!(lease = self.name(), identity = %self.identity, epoch, "acquired the leader lease");
+            self.term = Some(Term::new(epoch, Layout::Whole));
             self.publish();
         }
         self.record = Some(written);
@@ -174,15 +173,14 @@ impl Election {
     }
 
     fn publish(&self) {
-        let held = self.term.iter().map(|term| (0, term.clone()));
-        self.shared.state.send_replace(Arc::new(Holdings::of(1, held.collect())));
+        self.shared.publish(1, self.term.iter().map(|term| (LeaseId::of_shard(0), term.clone())).collect());
     }
 
     fn lose(&mut self, why: &str) {
         self.record = None;
         if self.term.take().is_some() {
             self.publish();
-            tracing::warn!(claim = self.name(), why, "lost the leader lease; pausing");
+            tracing::warn!(lease = self.name(), why, "lost the leader lease; pausing");
         }
     }
 
@@ -194,10 +192,11 @@ impl Election {
                 holder: holder.clone(),
                 epoch: lease.revision(),
                 since: spec.acquire_time.map(|time| time.0),
+                layout: Layout::Whole,
                 keys: 0,
                 moves: spec.lease_transitions.unwrap_or_default(),
             };
-            snapshot.claims.insert(0, record);
+            snapshot.records.insert(LeaseId::of_shard(0), record);
             snapshot.workers.insert(holder, heartbeat_of(lease));
         }
         let last_renewed = |worker: &Arc<str>| Some((worker.clone(), self.expiry_tracker.last_renewed(worker)?));
@@ -213,7 +212,7 @@ impl Election {
     async fn release(&mut self) {
         if let Some(mut term) = self.term.take() {
             term.leave();
-            self.shared.state.send_replace(Arc::new(Holdings::of(1, BTreeMap::from([(0, term.clone())]))));
+            self.shared.publish(1, BTreeMap::from([(LeaseId::of_shard(0), term.clone())]));
             let _ = tokio::time::timeout(Duration::from_secs(1), term.ended()).await;
             self.publish();
         }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use trireme_client::claims::Settings;
+use trireme_client::leases::Settings;
 use trireme_client::{PostParams, ShardLease, Tasks, context};
 use trireme_machinery::shard::{Range, SELECTOR};
 use trireme_testkit::poll::{self, TIMEOUT};
@@ -132,7 +132,7 @@ async fn a_former_holder_cannot_write(fixture: Fixture) {
     other.metadata.name = Some("b".into());
     let rejected = context::fenced(fence.clone(), maps.create(&PostParams::default(), &other)).await.unwrap_err();
     assert!(rejected.is_claim_lost() && !rejected.is_outcome_unknown());
-    claim.doubt();
+    claim.report_fenced_write();
     timeout(TIMEOUT, hold.lost()).await.unwrap();
     // The other has no Lease: it is taken back, in a later epoch.
     let again = timeout(TIMEOUT, claim.entered("")).await.unwrap();
@@ -159,7 +159,7 @@ async fn shards_are_shared(fixture: Fixture) {
     }
     poll::holds("the first has all", || held(&first).len() == SHARDS as usize).await.unwrap();
     // Key counts determine the balance: one shard weighs as much as all others.
-    first.weigh((0..SHARDS).map(|shard| (shard, if shard == 2 { 500 } else { 100 })).collect());
+    first.report_key_counts((0..SHARDS).map(|shard| (shard, if shard == 2 { 500 } else { 100 })).collect());
     poll::holds("the keys are counted", || first.overview().workers.iter().any(|w| w.keys == 1000)).await.unwrap();
     let busy = first.entered("team-a").await;
     let tasks = Tasks::new(CancellationToken::new());

@@ -1,151 +1,34 @@
 //! Runs the workers, injects faults, and observes whether every shard has an owner.
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use futures::future::join;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
+use trireme_machinery::shard::PARTS;
 
 use super::store::{Connection, Store};
-use crate::claims::manager::LeaseManager;
-use crate::claims::protocol::{Protocol, Trigger};
-use crate::claims::{Settings, ShardLease};
+use super::worker::{DURATION, SPLIT_THRESHOLD, Worker};
+use crate::leases::id::LeaseId;
+use crate::leases::record::Layout;
 
-/// The default lease duration.
-const DURATION: Duration = Duration::from_secs(10);
 /// How long a shard may be unowned beyond the lease duration.
 const SLACK: Duration = Duration::from_secs(2);
 /// How often ownership is sampled.
 const SAMPLE: Duration = Duration::from_millis(250);
-const KEYS: usize = 24;
 const WORKERS: usize = 5;
-
-/// Freezes and resumes a process without its noticing.
-#[derive(Debug, Clone, Default)]
-struct FreezeSwitch(Arc<Mutex<(bool, Option<Waker>)>>);
-
-impl FreezeSwitch {
-    fn set(&self, frozen: bool) {
-        let mut state = self.0.lock();
-        state.0 = frozen;
-        if let Some(waker) = state.1.take().filter(|_| !frozen) {
-            waker.wake();
-        }
-    }
-
-    fn is_on(&self) -> bool {
-        self.0.lock().0
-    }
-}
-
-/// A process that can freeze.
-struct Freezable<F> {
-    process: Pin<Box<F>>,
-    freeze: FreezeSwitch,
-}
-
-impl<F: Future> Future for Freezable<F> {
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let mut state = self.freeze.0.lock();
-        if state.0 {
-            state.1 = Some(context.waker().clone());
-            return Poll::Pending;
-        }
-        drop(state);
-        self.process.as_mut().poll(context)
-    }
-}
-
-/// A worker's process.
-struct Worker {
-    lease: ShardLease,
-    connection: Connection,
-    freeze: FreezeSwitch,
-    shutdown: CancellationToken,
-    process: JoinHandle<()>,
-    /// Since when it has been healthy.
-    healthy_since: Instant,
-}
-
-impl Worker {
-    fn start(identity: usize, shards: u32, connection: Connection) -> Self {
-        let settings = Settings::sharded("test", shards, "").duration(DURATION);
-        let identity: Arc<str> = format!("w_{identity}").into();
-        let shutdown = CancellationToken::new();
-        let (lease, shared) = ShardLease::new(&settings.names, identity.clone(), shards, &shutdown);
-        let manager = LeaseManager::new(connection.clone(), &settings, identity, shared);
-        let work = shutdown.clone().run_until_cancelled_owned(work(lease.clone(), connection.clone()));
-        let freeze = FreezeSwitch::default();
-        let process = Freezable { process: Box::pin(join(run(manager), work)), freeze: freeze.clone() };
-        let process = tokio::spawn(async move {
-            process.await;
-        });
-        Self { lease, connection, freeze, shutdown, process, healthy_since: Instant::now() }
-    }
-
-    fn is_healthy(&self) -> bool {
-        !self.freeze.is_on()
-            && !*self.connection.faulty.lock()
-            && !self.shutdown.is_cancelled()
-            && !self.process.is_finished()
-    }
-}
-
-/// Takes the same steps as the lease actor, whose thread has no paused clock.
-async fn run(mut protocol: impl Protocol) {
-    let mut trigger = Trigger::Poll;
-    loop {
-        protocol.step(trigger).await;
-        if trigger == Trigger::Shutdown {
-            return;
-        }
-        trigger = protocol.next_trigger().await;
-    }
-}
-
-/// Simulates controllers, which write keys in the held shards.
-async fn work(lease: ShardLease, connection: Connection) {
-    for work in 1.. {
-        let (pause, key, work_millis) = {
-            let mut random = connection.random.lock();
-            // Some operations outlast a handover's timeout.
-            let work_millis = if random.random_bool(0.1) { 4000 } else { 20 };
-            (random.random_range(100..1500), random.random_range(0..KEYS), random.random_range(0..work_millis))
-        };
-        sleep(Duration::from_millis(pause)).await;
-        let Some(hold) = lease.enter(&format!("team-{key}")) else { continue };
-        let write = async {
-            sleep(Duration::from_millis(work_millis)).await;
-            connection.write(key, &hold, work).await
-        };
-        let written = tokio::select! {
-            biased;
-            written = write => written,
-            () = hold.lost() => continue,
-        };
-        if written.is_err() {
-            lease.doubt();
-        }
-    }
-}
 
 /// The result of a simulation.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) violation: Option<String>,
     pub(super) written: usize,
+    pub(super) written_in_parts: usize,
     pub(super) rejected: usize,
+    pub(super) merges: usize,
 }
 
 /// A shard as it was seen last.
@@ -163,8 +46,10 @@ struct World {
     shards: u32,
     workers: Vec<Worker>,
     started: usize,
-    /// When each shard last had a live holder.
-    ownership: BTreeMap<u32, ShardObservation>,
+    /// The shard that has enough keys to be split.
+    large: Option<u32>,
+    /// When each lease last had a live holder.
+    ownership: BTreeMap<LeaseId, ShardObservation>,
     violation: Option<String>,
     started_at: Instant,
     /// Whether to print the events.
@@ -192,6 +77,7 @@ pub(super) async fn simulate(seed: u64, fenced: bool, verbose: bool) -> Outcome 
         shards,
         workers: Vec::new(),
         started: 0,
+        large: None,
         ownership: BTreeMap::new(),
         violation: None,
         started_at: Instant::now(),
@@ -199,7 +85,12 @@ pub(super) async fn simulate(seed: u64, fenced: bool, verbose: bool) -> Outcome 
     };
     world.start();
     let faults = world.random_in(2..12);
-    for _ in 0..faults {
+    // The leases of parts make a run several times as long.
+    let resizes = seed.is_multiple_of(16);
+    for _ in 0..if resizes { faults * 3 } else { faults } {
+        if resizes && world.random_in(0..3) == 0 {
+            world.resize();
+        }
         world.inject_fault();
         let pause = world.random_in(100..12_000);
         world.watch(Duration::from_millis(pause)).await;
@@ -207,6 +98,10 @@ pub(super) async fn simulate(seed: u64, fenced: bool, verbose: bool) -> Outcome 
     world.clear_faults();
     // A frozen worker must expire first, and then the shards move one by one.
     world.watch(DURATION * 2 + SLACK + SAMPLE * shards * 4).await;
+    if resizes {
+        // A merge may be due, and starts again if its shard moves.
+        world.watch(DURATION * 4).await;
+    }
     world.settled();
     world.end().await
 }
@@ -221,6 +116,12 @@ impl World {
         self.started += 1;
         self.workers.push(Worker::start(self.started, self.shards, connection));
         log_event!(self, "w_{} starts", self.started);
+    }
+
+    /// Makes a random shard large, or the large one small.
+    fn resize(&mut self) {
+        self.large = self.large.is_none().then(|| self.random_in(0..u64::from(self.shards)) as u32);
+        log_event!(self, "the large shard is {:?}", self.large);
     }
 
     /// Injects a random fault.
@@ -266,6 +167,8 @@ impl World {
     async fn watch(&mut self, time: Duration) {
         let until = Instant::now() + time;
         while Instant::now() < until && self.violation.is_none() {
+            let size = |shard| (shard, if self.large == Some(shard) { SPLIT_THRESHOLD } else { 0 });
+            self.workers.iter().for_each(|worker| worker.lease.set_sizes((0..self.shards).map(size).collect()));
             sleep(SAMPLE).await;
             self.check_ownership();
         }
@@ -283,9 +186,11 @@ impl World {
         let limit = DURATION + SLACK + SAMPLE;
         let has_healthy_worker = self.workers.iter().any(|worker| now.duration_since(worker.healthy_since) > limit);
         let store = self.store.lock();
-        for shard in 0..self.shards {
+        let ids: Vec<LeaseId> = store.snapshot.lease_ids(self.shards).collect();
+        self.ownership.retain(|id, _| id.part.is_none() || store.snapshot.layout(id.shard).is_split());
+        for shard in ids {
             let (epoch, holder) =
-                store.snapshot.claims.get(&shard).map_or((0, ""), |lease| (lease.epoch, &lease.holder));
+                store.snapshot.records.get(&shard).map_or((0, ""), |lease| (lease.epoch, &lease.holder));
             let heartbeat = store.snapshot.workers.get(holder).map_or(0, |heartbeat| heartbeat.revision);
             let ownership =
                 self.ownership.entry(shard).or_insert(ShardObservation { epoch: 0, heartbeat: 0, last: now });
@@ -315,6 +220,31 @@ impl World {
         if counts.iter().sum::<usize>() != self.shards as usize || most - least > 1 {
             self.violation = Some(format!("{} shards are unevenly assigned at the end: {counts:?}", self.shards));
         }
+        // A split shard is whole again once it is small, and leaves no records behind.
+        let snapshot = &self.store.lock().snapshot;
+        let split = self.large.filter(|_| self.workers.len() > 1);
+        for shard in 0..self.shards {
+            let (layout, records) = (snapshot.layout(shard), snapshot.parts(shard).count());
+            let held = |worker: &Worker| {
+                worker
+                    .lease
+                    .holdings()
+                    .grants()
+                    .filter(|grant| grant.id.shard == shard && grant.id.part.is_some())
+                    .count()
+            };
+            let parts: Vec<usize> = self.workers.iter().map(held).collect();
+            let is_settled = if split == Some(shard) {
+                let least = PARTS as usize / parts.len();
+                parts.iter().sum::<usize>() == PARTS as usize
+                    && parts.iter().all(|held| (least..=least + 1).contains(held))
+            } else {
+                (layout, records) == (Layout::Whole, 0)
+            };
+            if !is_settled {
+                self.violation = Some(format!("shard {shard} ends {layout:?} with {records} parts, held as {parts:?}"));
+            }
+        }
     }
 
     async fn end(mut self) -> Outcome {
@@ -325,7 +255,9 @@ impl World {
         Outcome {
             violation: store.violation.clone().or(self.violation),
             written: store.written,
+            written_in_parts: store.written_in_parts,
             rejected: store.rejected,
+            merges: store.merges,
         }
     }
 }

@@ -1,0 +1,111 @@
+//! Stores a group's records as Leases, on an API server that supports fences.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::coordination::v1::Lease;
+
+use super::encoding::{Encoding, NAMESPACE, name, worker_lease};
+use super::id::LeaseId;
+use super::record::{GroupSnapshot, Keys, Move, Records};
+use super::settings::Settings;
+use crate::api::Api;
+use crate::client::Client;
+use crate::clock::Clock;
+use crate::context::{self, Fence};
+use crate::error::Error;
+use crate::object::Object;
+use crate::params::{DeleteParams, ListParams, PostParams, Preconditions};
+
+/// The records of one group.
+pub(super) struct ApiRecords {
+    api: Api<Lease>,
+    encoding: Encoding,
+    clock: Clock,
+}
+
+impl ApiRecords {
+    pub(super) fn new(client: &Client, settings: &Settings) -> Self {
+        Self { api: client.namespaced(NAMESPACE), encoding: Encoding::new(settings), clock: settings.clock.clone() }
+    }
+
+    async fn write(&self, lease: &Lease) -> Result<i64, Error> {
+        let params = PostParams::default();
+        let written = match lease.metadata.resource_version {
+            Some(_) => self.api.update(&params, lease).await,
+            None => match self.api.create(&params, lease).await {
+                Err(error) if error.is_already_exists() => self.take_over(lease, error).await,
+                written => written,
+            },
+        };
+        written.map(|lease| lease.revision())
+    }
+
+    /// Overwrites an existing Lease that no read would recognize, because a leader election created it or it was
+    /// edited. Its holder is fenced off.
+    async fn take_over(&self, lease: &Lease, exists: Error) -> Result<Lease, Error> {
+        let found = self.api.get(name(lease)).await?;
+        let [parsed, intended] = [&found, lease].map(|lease| self.encoding.decode(std::slice::from_ref(lease)));
+        let is_same = parsed.shards.is_some() == intended.shards.is_some()
+            && parsed.records.keys().eq(intended.records.keys())
+            && parsed.workers.keys().eq(intended.workers.keys());
+        if is_same {
+            return Err(exists);
+        }
+        let mut lease = lease.clone();
+        lease.metadata.resource_version = found.metadata.resource_version;
+        self.api.update(&PostParams::default(), &lease).await
+    }
+
+    /// Deletes a Lease if it has this revision, or unconditionally for 0.
+    async fn delete_lease(&self, name: &str, revision: i64) -> Result<(), Error> {
+        let resource_version = (revision > 0).then(|| revision.to_string());
+        let preconditions = Some(Preconditions { uid: None, resource_version });
+        match self.api.delete(name, &DeleteParams { preconditions, ..DeleteParams::default() }).await {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Records for ApiRecords {
+    async fn list(&self) -> Result<GroupSnapshot, Error> {
+        let leases = self.api.list(&ListParams::default().labels(self.encoding.selector())).await?;
+        Ok(self.encoding.decode(&leases.items))
+    }
+
+    async fn set_shard_count(&self, shards: u32) -> Result<(), Error> {
+        self.write(&self.encoding.shard_count(shards)).await.map(drop)
+    }
+
+    async fn renew(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>) -> Result<i64, Error> {
+        self.write(&self.encoding.heartbeat(worker, before, keys, self.clock.now())).await
+    }
+
+    async fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {
+        self.delete_lease(&worker_lease(worker), revision).await
+    }
+
+    async fn assign(&self, to: &Move) -> Result<i64, Error> {
+        let lease = self.encoding.record(to, self.clock.now());
+        // This worker's own Lease does not block it, however the record spells its identity.
+        let other = |holder: &str| !holder.is_empty() && worker_lease(holder) != worker_lease(&to.to);
+        match to.before.as_ref().filter(|before| to.vacant && other(&before.holder)) {
+            None => self.write(&lease).await,
+            Some(before) => {
+                // The same transaction checks that this Lease does not exist.
+                let fence = Fence {
+                    controller: "claims".to_owned(),
+                    key: format!("{NAMESPACE}/{}", name(&lease)),
+                    shard: to.id.shard,
+                    epoch: 0,
+                    claim: worker_lease(&before.holder),
+                };
+                context::fenced(fence, context::untraced(self.write(&lease))).await
+            }
+        }
+    }
+
+    async fn delete(&self, id: LeaseId, epoch: i64) -> Result<(), Error> {
+        self.delete_lease(&self.encoding.names.record(id), epoch).await
+    }
+}

@@ -1,0 +1,294 @@
+//! An immutable view of the leases that a worker holds, and the count of operations in progress in each.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+use trireme_machinery::shard::{self, Range};
+
+use super::id::LeaseId;
+use super::record::Layout;
+use super::settings::Names;
+use crate::fence::Fence;
+use crate::key::ObjectKey;
+
+/// The shards and parts that a worker holds at one moment, each with its epoch: the revision of its lease record.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Holdings {
+    shards: u32,
+    held: BTreeMap<LeaseId, Term>,
+    /// The shards in which a lease is held, which informers cache. The epoch stays the same as long as some lease in the
+    /// shard is held without interruption, so that gaining or losing a part causes no relist.
+    cached: BTreeMap<u32, i64>,
+}
+
+/// A held lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Grant {
+    pub(crate) id: LeaseId,
+    pub(crate) epoch: i64,
+    /// The epoch in which informers cache its shard.
+    pub(crate) cache_epoch: i64,
+}
+
+/// The holding of one lease, from its acquisition until it is lost or handed over.
+#[derive(Debug, Clone)]
+pub(super) struct Term {
+    epoch: i64,
+    /// Its shard is not whole, so keys with a namespace belong to parts.
+    split: bool,
+    /// Counts the [`Hold`]s.
+    work: TaskTracker,
+    /// It is being handed over: running work may finish, and no new work starts.
+    leaving: bool,
+}
+
+// === impl Term ===
+
+impl Term {
+    pub(super) fn new(epoch: i64, layout: Layout) -> Self {
+        Self { epoch, split: layout != Layout::Whole, work: TaskTracker::new(), leaving: false }
+    }
+
+    pub(super) fn epoch(&self) -> i64 {
+        self.epoch
+    }
+
+    /// Permanently stops new work from starting.
+    pub(super) fn leave(&mut self) {
+        self.leaving = true;
+    }
+
+    /// Waits until all work has finished.
+    pub(super) fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
+        let work = self.work.clone();
+        work.close();
+        async move { work.wait().await }
+    }
+}
+
+impl PartialEq for Term {
+    fn eq(&self, other: &Self) -> bool {
+        (self.epoch, self.leaving) == (other.epoch, other.leaving)
+    }
+}
+
+// === impl Holdings ===
+
+impl Holdings {
+    /// The `held` shards with their epochs, out of `shards`.
+    #[must_use]
+    pub fn new(shards: u32, held: impl IntoIterator<Item = (u32, i64)>) -> Self {
+        let terms = held.into_iter().map(|(shard, epoch)| (LeaseId::of_shard(shard), Term::new(epoch, Layout::Whole)));
+        Self { shards: 0, held: BTreeMap::new(), cached: BTreeMap::new() }.then(shards, terms.collect())
+    }
+
+    /// The holdings that follow these.
+    pub(super) fn then(&self, shards: u32, held: BTreeMap<LeaseId, Term>) -> Self {
+        let mut cached = BTreeMap::new();
+        for (id, term) in &held {
+            let continues = self.shards == shards && self.is_current(*id, term.epoch);
+            let epoch = cached.entry(id.shard).or_insert(term.epoch);
+            if let Some(before) = self.cached.get(&id.shard).filter(|_| continues) {
+                *epoch = *before;
+            }
+        }
+        Self { shards: shards.max(1), held, cached }
+    }
+
+    /// How many shards there are.
+    #[must_use]
+    pub fn shards(&self) -> u32 {
+        self.shards
+    }
+
+    /// The shard's epoch, or `None` if it is not held or is being handed over.
+    #[must_use]
+    pub fn epoch(&self, shard: u32) -> Option<i64> {
+        self.epoch_of(LeaseId::of_shard(shard))
+    }
+
+    /// The lease's epoch, or `None` if it is not held or is being handed over.
+    pub(crate) fn epoch_of(&self, id: LeaseId) -> Option<i64> {
+        self.held.get(&id).filter(|term| !term.leaving).map(|term| term.epoch)
+    }
+
+    /// The shards that are held, each with its epoch. Parts of other workers' shards do not count.
+    pub fn iter(&self) -> impl Iterator<Item = (u32, i64)> {
+        self.grants().filter(|grant| grant.id.part.is_none()).map(|grant| (grant.id.shard, grant.epoch))
+    }
+
+    /// The leases that are held, and not being handed over.
+    pub(crate) fn grants(&self) -> impl Iterator<Item = Grant> {
+        let open = self.held.iter().filter(|(_, term)| !term.leaving);
+        open.filter_map(|(id, term)| {
+            Some(Grant { id: *id, epoch: term.epoch, cache_epoch: *self.cached.get(&id.shard)? })
+        })
+    }
+
+    /// The shards to cache. They include those being handed over, whose running work still reads their objects.
+    pub(crate) fn cached(&self) -> Self {
+        Self::new(self.shards, self.cached.clone())
+    }
+
+    /// The lease that covers a key. If nothing in its shard is held, this is the shard's.
+    pub(crate) fn lease_of(&self, key: &ObjectKey) -> LeaseId {
+        let whole = LeaseId::of_shard(self.shard_of(key.place()));
+        match self.held.range(whole..).next() {
+            Some((id, term)) if id.shard == whole.shard && term.split => {
+                LeaseId { part: shard::part(&key.namespace, &key.name), ..whole }
+            }
+            _ => whole,
+        }
+    }
+
+    /// The hash range of a shard.
+    #[must_use]
+    pub fn range(&self, shard: u32) -> Range {
+        Range::of(shard % self.shards, self.shards).unwrap_or(Range::EVERYTHING)
+    }
+
+    /// The shard of a partition key ([`shard::place`]).
+    #[must_use]
+    pub fn shard_of(&self, partition_key: &str) -> u32 {
+        if self.shards == 1 {
+            return 0;
+        }
+        // The last shard whose first hash, rounded down, does not exceed the key's.
+        let above = (u128::from(shard::hash(partition_key)) + 1) * u128::from(self.shards);
+        u32::try_from((above - 1) >> 64).unwrap_or(0)
+    }
+
+    /// Whether these are the same holdings.
+    pub(super) fn is(&self, shards: u32, held: &BTreeMap<LeaseId, Term>) -> bool {
+        self.shards == shards && self.held == *held
+    }
+
+    /// Whether work that began in this epoch may continue.
+    pub(super) fn is_current(&self, id: LeaseId, epoch: i64) -> bool {
+        self.held.get(&id).is_some_and(|term| term.epoch == epoch)
+    }
+}
+
+/// One operation under a shard lease. A handover waits until it is dropped.
+#[derive(Debug)]
+pub struct Hold {
+    pub(super) id: LeaseId,
+    epoch: i64,
+    names: Arc<Names>,
+    state: watch::Receiver<Arc<Holdings>>,
+    _counted: TaskTrackerToken,
+}
+
+// === impl Hold ===
+
+impl Hold {
+    /// Starts an operation if the key's lease is held.
+    pub(super) fn enter(names: &Arc<Names>, state: &watch::Receiver<Arc<Holdings>>, key: &ObjectKey) -> Option<Self> {
+        let holdings = state.borrow().clone();
+        let id = holdings.lease_of(key);
+        let term = holdings.held.get(&id).filter(|term| !term.leaving)?;
+        if !holdings.range(id.shard).holds(key.place()) {
+            return None;
+        }
+        let counted = term.work.token();
+        // Check again after being counted: a handover is published first, and waits for the count afterwards.
+        let held = state.borrow().epoch_of(id) == Some(term.epoch);
+        held.then(|| Self { id, epoch: term.epoch, names: names.clone(), state: state.clone(), _counted: counted })
+    }
+
+    /// The shard.
+    #[must_use]
+    pub fn shard(&self) -> u32 {
+        self.id.shard
+    }
+
+    /// The epoch of the lease.
+    #[must_use]
+    pub fn epoch(&self) -> i64 {
+        self.epoch
+    }
+
+    /// The fence of a controller's writes for a key.
+    #[must_use]
+    pub fn fence(&self, controller: &str, key: &str) -> Fence {
+        Fence {
+            controller: controller.to_owned(),
+            key: key.to_owned(),
+            shard: self.id.shard,
+            epoch: self.epoch,
+            claim: self.names.record(self.id),
+        }
+    }
+
+    /// Whether the work must stop now; see [`Hold::lost`].
+    #[must_use]
+    pub(crate) fn is_lost(&self) -> bool {
+        !self.state.borrow().is_current(self.id, self.epoch)
+    }
+
+    /// Waits until the work must stop: the lease is lost, or a handover has timed out. Starting a handover does not
+    /// stop it.
+    pub async fn lost(&self) {
+        let mut state = self.state.clone();
+        let _ = state.wait_for(|holdings| !holdings.is_current(self.id, self.epoch)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_maps_to_the_shard_whose_range_holds_it() {
+        for shards in [1, 2, 3, 7, 64, 100] {
+            let holdings = Holdings::new(shards, []);
+            for n in 0..500 {
+                let partition_key = format!("team-{n}");
+                assert!(
+                    holdings.range(holdings.shard_of(&partition_key)).holds(&partition_key),
+                    "{partition_key} of {shards}"
+                );
+            }
+        }
+        assert_eq!(Holdings::new(1, []).shard_of(""), 0);
+    }
+
+    #[test]
+    fn a_shard_stays_cached_while_any_part_is_held() {
+        let parts = |held: &[(u32, i64)]| {
+            let term = |(part, epoch): &(u32, i64)| {
+                (LeaseId { shard: 0, part: Some(*part) }, Term::new(*epoch, Layout::Split(1)))
+            };
+            held.iter().map(term).collect()
+        };
+        let first = Holdings::new(1, []).then(1, parts(&[(7, 10)]));
+        let both = first.then(1, parts(&[(3, 20), (7, 10)]));
+        let second = both.then(1, parts(&[(3, 20)]));
+        assert_eq!([&first, &both, &second].map(|held| held.cached().epoch(0)), [Some(10); 3]);
+        assert_eq!(second.then(1, parts(&[(3, 30)])).cached().epoch(0), Some(30));
+        assert_eq!(second.iter().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn work_begins_only_where_the_shard_is_held() {
+        let names = Arc::new(Names::Shards("test".to_owned()));
+        let all = Holdings::new(2, []);
+        let partition_key =
+            (0..).map(|n| format!("team-{n}")).find(|partition_key| all.shard_of(partition_key) == 1).unwrap();
+        let (publish, state) = watch::channel(Arc::new(Holdings::new(2, [(0, 5)])));
+        assert!(Hold::enter(&names, &state, &ObjectKey::new(&partition_key, "x")).is_none());
+        publish.send_replace(Arc::new(Holdings::new(2, [(1, 7)])));
+        let hold = Hold::enter(&names, &state, &ObjectKey::new(&partition_key, "x")).unwrap();
+        let fence = hold.fence("test", "a/b");
+        assert_eq!((fence.claim.as_str(), fence.shard, fence.epoch), ("test-1", 1, 7));
+        assert!(
+            Hold::enter(&names, &state, &ObjectKey::default()).is_none(),
+            "an empty partition key is in no shard if there are several"
+        );
+        publish.send_replace(Arc::new(Holdings::new(2, [(1, 9)])));
+        hold.lost().await;
+    }
+}

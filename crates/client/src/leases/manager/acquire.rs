@@ -1,0 +1,144 @@
+//! Acquires free leases, and decides which of the held ones to hand over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::{LeaseManager, with_timeout};
+use crate::leases::balance::{Assignment, Shard};
+use crate::leases::id::LeaseId;
+use crate::leases::record::{Move, Records};
+
+/// Leases that are balanced together: all shards, or the parts of one.
+pub(super) struct Pool {
+    pub(super) ids: Vec<LeaseId>,
+    /// The identity of each worker in the assignment.
+    pub(super) workers: Vec<Arc<str>>,
+    pub(super) assignment: Assignment,
+}
+
+impl<R: Records> LeaseManager<R> {
+    pub(super) async fn acquire_or_rebalance(&mut self) {
+        let counted = self.single || self.snapshot.shards.is_some();
+        if !counted || self.own == 0 || self.is_paused() {
+            // A worker without a Lease can hold no shards.
+            return;
+        }
+        let aborted = self.aborted.iter().filter(|(id, epoch)| self.snapshot.assigns(**id, &self.identity, **epoch));
+        let aborted: Vec<LeaseId> = aborted.map(|(id, _)| *id).collect();
+        if !aborted.is_empty() {
+            return self.acquire(aborted).await;
+        }
+        self.delete_expired_workers().await;
+        self.change_layouts().await;
+        let now = Instant::now();
+        let free = self.snapshot.lease_ids(self.shards).filter(|id| self.snapshot.holder(*id).is_none());
+        self.free = free.map(|id| (id, self.free.get(&id).copied().unwrap_or(now))).collect();
+        self.stuck.retain(|id| self.free.contains_key(id));
+        let shards = self.pool((0..self.shards).map(LeaseId::of_shard));
+        let parts: Vec<Pool> = self.snapshot.split_shards().map(|shard| self.pool(LeaseId::of_parts(shard))).collect();
+        if !self.free.is_empty() {
+            let mine = parts.iter().chain([&shards]).flat_map(|pool| pool.free_for(&self.identity));
+            let overdue = self.free.iter().filter(|(id, since)| now.duration_since(**since) >= self.grace(**id));
+            let mut wanted: Vec<LeaseId> = mine.chain(overdue.map(|(id, _)| *id)).collect();
+            wanted.sort_unstable();
+            wanted.dedup();
+            self.acquire(wanted).await;
+        } else if self.leaving.is_none() && !parts.iter().any(|pool| self.rebalance_parts(pool)) {
+            self.rebalance(&shards);
+        }
+    }
+
+    /// Starts a handover if another worker should have a shard. Workers count their keys at different times, so the
+    /// imbalance must persist for a while. After that, shards move until the load is even.
+    pub(super) fn rebalance(&mut self, pool: &Pool) {
+        let Some(transfer) = pool.assignment.next_transfer() else {
+            self.rebalance_at = None;
+            return;
+        };
+        let now = Instant::now();
+        let since = self.rebalance_at.get_or_insert(now + self.duration * 2);
+        if transfer.urgent {
+            *since = now.min(*since);
+        }
+        if now >= *since && pool.workers[transfer.from] == self.identity {
+            self.give(pool.ids[transfer.shard as usize], pool.workers[transfer.to].clone());
+        }
+    }
+
+    /// Starts a handover if another worker should have a part, and returns whether it did. Parts count as equal, so there
+    /// is nothing to wait for.
+    fn rebalance_parts(&mut self, pool: &Pool) -> bool {
+        let transfer = pool.assignment.next_transfer().filter(|transfer| pool.workers[transfer.from] == self.identity);
+        if let Some(transfer) = transfer {
+            self.give(pool.ids[transfer.shard as usize], pool.workers[transfer.to].clone());
+        }
+        self.leaving.is_some()
+    }
+
+    /// How long a free lease is reserved for its intended holder before any worker may take it. A split happens under
+    /// load, when workers are slow to react.
+    pub(super) fn grace(&self, id: LeaseId) -> Duration {
+        if id.part.is_some() { self.poll_interval() * 5 / 2 } else { self.poll_interval() * 3 / 2 }
+    }
+
+    /// Whether a worker has renewed recently.
+    pub(super) fn is_healthy(&self, worker: &Arc<str>) -> bool {
+        self.expiry_tracker.since_renewal(worker) < self.duration / 2
+    }
+
+    /// The keys of a split shard are spread evenly, so they add to no worker's load.
+    fn pool(&self, ids: impl Iterator<Item = LeaseId>) -> Pool {
+        let ids: Vec<LeaseId> = ids.collect();
+        let workers: Vec<Arc<str>> = self.snapshot.workers.keys().cloned().collect();
+        let shard = |id: &LeaseId| Shard {
+            holder: self.snapshot.holder(*id).and_then(|holder| workers.binary_search(holder).ok()),
+            keys: if self.snapshot.layout(id.shard).is_split() { 0 } else { self.snapshot.keys(id.shard) },
+        };
+        let healthy = workers.iter().map(|worker| self.is_healthy(worker)).collect();
+        let assignment = Assignment { workers: healthy, shards: ids.iter().map(shard).collect() };
+        Pool { ids, workers, assignment }
+    }
+
+    async fn acquire(&mut self, ids: Vec<LeaseId>) {
+        let this = &*self;
+        let assign = |id: LeaseId| async move {
+            let (snapshot, to) = (&this.snapshot, this.identity.clone());
+            let before = snapshot.records.get(&id).cloned();
+            let vacant = before.as_ref().is_none_or(|before| before.holder != to);
+            let (layout, keys) = (snapshot.layout(id.shard), snapshot.keys(id.shard));
+            let to = Move { id, layout, shards: this.shards, before, to, keys, vacant };
+            (id, layout, with_timeout(this.interval(), this.records.assign(&to)).await)
+        };
+        for (id, layout, assigned) in join_all(ids.into_iter().map(assign)).await {
+            match assigned {
+                Ok(epoch) => {
+                    self.free.remove(&id);
+                    match id.part {
+                        None => self.begin_term(id, epoch, layout),
+                        // The shard may have been merged meanwhile, which only a read shows.
+                        Some(_) => self.read_again = true,
+                    }
+                }
+                Err(error) => {
+                    let stuck = self.free.get(&id).is_some_and(|since| since.elapsed() > self.duration);
+                    if stuck && self.stuck.insert(id) {
+                        tracing::warn!(group = self.group, shard = %id, %error, "failed to acquire a free shard");
+                    } else {
+                        tracing::debug!(group = self.group, shard = %id, %error, "another worker acquired the shard first");
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Pool {
+    /// The free leases that this worker should acquire.
+    fn free_for(&self, worker: &Arc<str>) -> Vec<LeaseId> {
+        let free = self.assignment.assign_free().into_iter();
+        free.filter(|(_, to)| self.workers[*to] == *worker).map(|(index, _)| self.ids[index as usize]).collect()
+    }
+}

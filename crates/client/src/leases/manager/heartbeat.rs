@@ -1,0 +1,96 @@
+//! The workers' own Leases: renewing this worker's, deleting expired ones, and yielding to incompatible workers.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::{LeaseManager, with_timeout};
+use crate::error::Error;
+use crate::leases::id::LeaseId;
+use crate::leases::record::{GroupSnapshot, Heartbeat, Records};
+
+impl<R: Records> LeaseManager<R> {
+    /// Renews the worker's Lease if that is due.
+    pub(super) async fn try_renew(&mut self) {
+        if let Err(error) = self.renew().await {
+            tracing::debug!(group = self.group, %error, "failed to renew lease");
+        }
+    }
+
+    async fn renew(&mut self) -> Result<(), Error> {
+        let sent = Instant::now();
+        if self.own > 0 && sent.duration_since(self.renewed) < self.interval() {
+            return Ok(());
+        }
+        let keys = self.shared.keys.borrow().clone();
+        self.unconfirmed_since.get_or_insert(sent);
+        self.own = with_timeout(self.interval(), self.records.renew(&self.identity, self.own, &keys)).await?;
+        (self.renewed, self.unconfirmed_since) = (sent, None);
+        if !self.snapshot.workers.contains_key(&self.identity) {
+            let mut snapshot = GroupSnapshot::clone(&self.snapshot);
+            let (revision, duration, controller_set) = (self.own, self.duration, self.controller_set.clone());
+            snapshot
+                .workers
+                .insert(self.identity.clone(), Heartbeat { revision, duration, keys, controller_set, since: None });
+            self.publish_overview(snapshot);
+        }
+        Ok(())
+    }
+
+    /// Whether no renewal has succeeded for too long.
+    pub(super) fn is_paused(&self) -> bool {
+        self.renewed.elapsed() > self.renew_deadline()
+    }
+
+    /// Deletes the Leases of expired workers.
+    pub(super) async fn delete_expired_workers(&mut self) {
+        let expired = |worker: &&Arc<str>| **worker != self.identity && self.expiry_tracker.is_expired(worker);
+        let expired: Vec<Arc<str>> = self.snapshot.workers.keys().filter(expired).cloned().collect();
+        for worker in expired {
+            let revision = self.snapshot.workers.get(&worker).map_or(0, |heartbeat| heartbeat.revision);
+            match with_timeout(self.interval(), self.records.delete_worker(&worker, revision)).await {
+                Ok(()) => {
+                    tracing::info!(group = self.group, %worker, "a worker's lease expired; its shards are free");
+                    let mut snapshot = GroupSnapshot::clone(&self.snapshot);
+                    // Preserve its key counts.
+                    for shard in 0..self.shards {
+                        let keys = snapshot.keys(shard);
+                        if let Some(record) =
+                            snapshot.records.get_mut(&LeaseId::of_shard(shard)).filter(|record| record.holder == worker)
+                        {
+                            record.keys = keys;
+                        }
+                    }
+                    snapshot.workers.remove(&worker);
+                    self.publish_overview(snapshot);
+                }
+                Err(error) => tracing::debug!(group = self.group, %worker, %error, "the worker's lease was renewed"),
+            }
+        }
+    }
+
+    /// Whether this worker must wait for one with other controllers.
+    pub(super) fn has_older_incompatible(&mut self) -> bool {
+        let older_incompatible =
+            self.snapshot.older_incompatible(&self.identity, &self.controller_set, self.own > 0).cloned();
+        if let Some(worker) = older_incompatible.as_ref().filter(|_| self.older_incompatible.is_none()) {
+            let reason = "its --controllers or version differ, or sharding is disabled";
+            tracing::warn!(group = self.group, %worker, reason, "waiting for a worker with other controllers to exit");
+        }
+        self.older_incompatible = older_incompatible;
+        self.older_incompatible.is_some()
+    }
+
+    /// Holds no shards, and only watches the other workers.
+    pub(super) async fn stand_by(&mut self) {
+        self.abort_all();
+        self.publish();
+        if self.own > 0
+            && let Err(error) =
+                with_timeout(self.interval(), self.records.delete_worker(&self.identity, self.own)).await
+        {
+            tracing::debug!(group = self.group, %error, "failed to release shard leases");
+        }
+        self.delete_expired_workers().await;
+    }
+}

@@ -1,0 +1,229 @@
+//! The protocol of fenced shard leases: it renews the worker's Lease, acquires free shards and hands over others.
+//!
+//! Each round reads all records ([`observe`]), changes the [`layouts`] of own shards, [`acquire`]s free leases or starts a
+//! [`handover`], and renews the [`heartbeat`].
+
+mod acquire;
+mod handover;
+mod heartbeat;
+mod layouts;
+mod observe;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use self::handover::Handover;
+use super::expiry::ExpiryTracker;
+use super::holdings::Term;
+use super::id::LeaseId;
+use super::protocol::{Protocol, Shared, Trigger};
+use super::record::{GroupSnapshot, Records};
+use super::settings::{Names, Settings};
+use crate::error::Error;
+
+pub(super) struct LeaseManager<R> {
+    records: R,
+    shared: Shared,
+    group: String,
+    identity: Arc<str>,
+    /// Identifies the set of controllers that this worker runs.
+    controller_set: Arc<str>,
+    /// The incompatible worker that this one is waiting for.
+    older_incompatible: Option<Arc<str>>,
+    /// The lease duration.
+    duration: Duration,
+    /// There is only one shard, so the shard count has no record.
+    single: bool,
+    shards: u32,
+    /// The shard count could not be established, and that has been logged.
+    shard_count_failed: bool,
+    /// The leases that the records assign to this worker.
+    terms: BTreeMap<LeaseId, Term>,
+    /// The leases under which work was aborted, with their epochs. Writes of that work may still be in flight, and the
+    /// store accepts them until the record changes, so it is rewritten before work resumes.
+    aborted: BTreeMap<LeaseId, i64>,
+    /// The records have not been read since a restart, so work may have been aborted in every shard that they assign to this
+    /// worker.
+    restarted: bool,
+    leaving: Option<Handover>,
+    /// When to start rebalancing, if the shards are uneven.
+    rebalance_at: Option<Instant>,
+    /// The number of keys from which a shard may be split; 0 if none may.
+    split_threshold: u64,
+    /// When to merge each split shard that has become small.
+    merge_at: BTreeMap<u32, Instant>,
+    /// The next step depends on a read that follows the last write.
+    read_again: bool,
+    /// The revision of the worker's own Lease, or 0 if it is missing or unknown.
+    own: i64,
+    /// When the last successful renewal was sent.
+    renewed: Instant,
+    /// When the first renewal with an unknown outcome was sent.
+    unconfirmed_since: Option<Instant>,
+    /// When the records were last read.
+    last_read: Instant,
+    snapshot: Arc<GroupSnapshot>,
+    expiry_tracker: ExpiryTracker,
+    /// When each free lease was first seen free.
+    free: BTreeMap<LeaseId, Instant>,
+    /// The free leases whose acquisition has failed for long enough to be logged.
+    stuck: BTreeSet<LeaseId>,
+}
+
+#[async_trait::async_trait]
+impl<R: Records> Protocol for LeaseManager<R> {
+    async fn step(&mut self, trigger: Trigger) {
+        if trigger == Trigger::Shutdown {
+            return self.release().await;
+        }
+        // The process may have been frozen, so its view may be stale.
+        self.publish();
+        if trigger == Trigger::Drained {
+            self.hand_over().await;
+        }
+        let shutdown = self.shared.shutdown.clone();
+        shutdown.run_until_cancelled(self.round()).await;
+    }
+
+    fn next_trigger(&self) -> BoxFuture<'static, Trigger> {
+        self.shared.trigger(self.next_round(), self.drained())
+    }
+}
+
+impl<R: Records> LeaseManager<R> {
+    pub(super) fn new(records: R, settings: &Settings, identity: Arc<str>, shared: Shared) -> Self {
+        Self {
+            records,
+            shared,
+            group: settings.names.group().to_owned(),
+            identity,
+            controller_set: settings.controller_set.clone(),
+            older_incompatible: None,
+            duration: settings.duration,
+            single: matches!(settings.names, Names::Single(_)),
+            shards: settings.shards,
+            shard_count_failed: false,
+            terms: BTreeMap::new(),
+            aborted: BTreeMap::new(),
+            restarted: false,
+            leaving: None,
+            rebalance_at: None,
+            split_threshold: settings.split_threshold,
+            merge_at: BTreeMap::new(),
+            read_again: false,
+            own: 0,
+            renewed: Instant::now(),
+            unconfirmed_since: None,
+            last_read: Instant::now(),
+            snapshot: Arc::default(),
+            expiry_tracker: ExpiryTracker::new(settings.duration),
+            free: BTreeMap::new(),
+            stuck: BTreeSet::new(),
+        }
+    }
+
+    /// Continues after a manager with the same identity that panicked. The time of its last renewal is unknown, so this one
+    /// is paused until it has renewed.
+    pub(super) fn restarted(self) -> Self {
+        let renewed = self.renewed.checked_sub(self.duration).unwrap_or(self.renewed);
+        let shards = self.shared.state.borrow().shards();
+        Self { restarted: true, renewed, shards, ..self }
+    }
+
+    /// The renewal interval, which is also the timeout of a call.
+    fn interval(&self) -> Duration {
+        self.duration / 5
+    }
+
+    /// The polling interval while there are other workers whose expiry must be noticed.
+    fn poll_interval(&self) -> Duration {
+        self.duration / 25
+    }
+
+    /// A worker that has not renewed for this long pauses, well before others may take its shards.
+    fn renew_deadline(&self) -> Duration {
+        self.duration * 2 / 3
+    }
+
+    async fn round(&mut self) {
+        self.read_again = false;
+        match self.read_records().await {
+            Ok(()) if self.has_older_incompatible() => self.stand_by().await,
+            // Renew only after a successful read, since others assign shards to live workers. Take over expired ones at
+            // once.
+            Ok(()) => {
+                if self.own == 0 {
+                    self.try_renew().await;
+                }
+                // Work under new leases need not wait for the rest of the round.
+                self.publish();
+                self.acquire_or_rebalance().await;
+                self.try_renew().await;
+            }
+            Err(error) => tracing::debug!(group = self.group, %error, "failed to list shard leases"),
+        }
+        self.publish();
+    }
+
+    fn next_round(&self) -> Instant {
+        let now = Instant::now();
+        if self.read_again {
+            return now;
+        }
+        // A worker with all leases need not watch for expiries.
+        let everything = self.terms.len() == self.snapshot.lease_ids(self.shards).count();
+        let pause = if everything { self.interval() } else { self.poll_interval() };
+        let usual = (self.last_read + pause).max(now + pause / 4);
+        let overdue = self.free.iter().map(|(id, since)| *since + self.grace(*id)).filter(|at| *at > now).min();
+        [self.expiry_tracker.next_expiry(now), overdue].into_iter().flatten().fold(usual, Instant::min)
+    }
+
+    /// Publishes the held leases to this process. There are none while it is paused.
+    fn publish(&mut self) {
+        if self.is_paused() && !self.terms.is_empty() {
+            tracing::warn!(group = self.group, "failed to renew lease; pausing reconciliation");
+            self.abort_all();
+        }
+        if self.shared.state.borrow().is(self.shards, &self.terms) {
+            return;
+        }
+        let parts = self.terms.keys().filter(|id| id.part.is_some()).count();
+        let held = self.terms.len() - parts;
+        tracing::info!(group = self.group, shards = self.shards, held, parts, "holding shard leases");
+        metrics::gauge!("trireme_claims_shards_held", "claims" => self.group.clone()).set(held as f64);
+        metrics::gauge!("trireme_shard_parts_held", "group" => self.group.clone()).set(parts as f64);
+        self.shared.publish(self.shards, self.terms.clone());
+    }
+
+    /// Ends a term without waiting for its work.
+    fn abort(&mut self, id: LeaseId) {
+        self.aborted.extend(self.terms.remove(&id).map(|term| (id, term.epoch())));
+    }
+
+    fn abort_all(&mut self) {
+        let terms = std::mem::take(&mut self.terms).into_iter();
+        self.aborted.extend(terms.map(|(id, term)| (id, term.epoch())));
+        self.leaving = None;
+    }
+
+    fn count_move(&self, how: &'static str) {
+        metrics::counter!("trireme_claims_moves_total", "claims" => self.group.clone(), "how" => how).increment(1);
+    }
+}
+
+/// Runs a call with a timeout.
+async fn with_timeout<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let (sent_at, limit) = (Instant::now(), limit.max(Duration::from_millis(500)));
+    match tokio::time::timeout(limit, call).await {
+        // A response that arrived while the process was frozen is stale.
+        Ok(response) if sent_at.elapsed() <= limit * 2 => response,
+        _ => Err(Error::disconnected("request timed out")),
+    }
+}

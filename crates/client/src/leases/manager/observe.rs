@@ -1,0 +1,116 @@
+//! Reads the records, and starts and ends this worker's terms accordingly.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::handover::Handover;
+use super::{LeaseManager, with_timeout};
+use crate::error::Error;
+use crate::leases::holdings::Term;
+use crate::leases::id::LeaseId;
+use crate::leases::overview::Observation;
+use crate::leases::record::{GroupSnapshot, Layout, Records};
+
+impl<R: Records> LeaseManager<R> {
+    /// Reads all records and adopts them as the current state.
+    pub(super) async fn read_records(&mut self) -> Result<(), Error> {
+        let mut snapshot = self.list().await?;
+        let own = snapshot.workers.get(&self.identity).map_or(0, |heartbeat| heartbeat.revision);
+        if own > self.own
+            && let Some(sent) = self.unconfirmed_since.take()
+        {
+            // The renewal succeeded, although its response was lost.
+            self.renewed = sent;
+        }
+        // 0 means that another worker has expired this one.
+        self.own = own;
+        self.adopt_shard_count(if self.single { 1 } else { snapshot.shards.unwrap_or(self.shards) });
+        snapshot.records.retain(|id, _| id.shard < self.shards);
+        snapshot.void_obsolete_parts();
+        self.end_lost_terms(&snapshot);
+        self.begin_new_terms(&snapshot);
+        let stays =
+            |leaving: &Handover| self.terms.contains_key(&leaving.id) && snapshot.workers.contains_key(&leaving.to);
+        if let Some(leaving) = self.leaving.take_if(|leaving| !stays(leaving)) {
+            // The handover is off. Its queued keys were dropped and its writes may be unseen, so work restarts as after
+            // a pause.
+            self.abort(leaving.id);
+        }
+        self.publish_overview(snapshot);
+        Ok(())
+    }
+
+    /// Lists the records, after fixing the shard count if the group has none.
+    async fn list(&mut self) -> Result<GroupSnapshot, Error> {
+        let mut sent_at = Instant::now();
+        self.last_read = sent_at;
+        let mut snapshot = with_timeout(self.interval(), self.records.list()).await?;
+        if snapshot.shards.is_none() && !self.single {
+            // The first writer wins, which the next read shows.
+            let created = with_timeout(self.interval(), self.records.set_shard_count(self.shards)).await;
+            sent_at = Instant::now();
+            snapshot = with_timeout(self.interval(), self.records.list()).await?;
+            let failure = created.err().filter(|_| snapshot.shards.is_none());
+            if let Some(error) = failure.as_ref().filter(|_| !self.shard_count_failed) {
+                tracing::warn!(group = self.group, %error, "failed to create shards; reconciliation cannot start");
+            }
+            self.shard_count_failed = failure.is_some();
+        }
+        self.expiry_tracker.read(&snapshot.workers, sent_at, Instant::now());
+        Ok(snapshot)
+    }
+
+    fn adopt_shard_count(&mut self, shards: u32) {
+        if shards == self.shards {
+            return;
+        }
+        if !self.terms.is_empty() {
+            let (group, before) = (&self.group, self.shards);
+            tracing::warn!(group, before, shards, "the number of shards changed; restarting reconciliation");
+        }
+        // The shards cover different keys now, so every record is rewritten.
+        self.abort_all();
+        self.shards = shards;
+    }
+
+    fn end_lost_terms(&mut self, snapshot: &GroupSnapshot) {
+        let lost = self.terms.extract_if(.., |id, term| !snapshot.assigns(*id, &self.identity, term.epoch()));
+        let lost: Vec<LeaseId> = lost.map(|(id, _)| id).collect();
+        // The parts of a merged shard end as planned.
+        for id in lost.into_iter().filter(|id| id.part.is_none() || snapshot.layout(id.shard).is_split()) {
+            self.count_move("lost");
+            tracing::warn!(group = self.group, shard = %id, "lost shard lease; pausing its reconciliation");
+        }
+    }
+
+    fn begin_new_terms(&mut self, snapshot: &GroupSnapshot) {
+        let identity = self.identity.clone();
+        let own = snapshot.records.iter().filter(|(_, record)| record.holder == identity);
+        if std::mem::take(&mut self.restarted) {
+            self.aborted.extend(own.clone().map(|(id, record)| (*id, record.epoch)));
+        }
+        for (id, record) in own {
+            if !self.terms.contains_key(id) && self.aborted.get(id) != Some(&record.epoch) {
+                self.begin_term(*id, record.epoch, record.layout);
+            }
+        }
+    }
+
+    pub(super) fn begin_term(&mut self, id: LeaseId, epoch: i64, layout: Layout) {
+        self.aborted.remove(&id);
+        self.terms.insert(id, Term::new(epoch, layout));
+        self.count_move("gained");
+        tracing::debug!(group = self.group, shard = %id, epoch, "acquired shard lease");
+    }
+
+    pub(super) fn publish_overview(&mut self, snapshot: GroupSnapshot) {
+        self.snapshot = Arc::new(snapshot);
+        let last_renewed = |worker: &Arc<str>| Some((worker.clone(), self.expiry_tracker.last_renewed(worker)?));
+        self.shared.overview.send_replace(Arc::new(Observation {
+            shards: self.shards,
+            last_renewed: self.snapshot.workers.keys().filter_map(last_renewed).collect(),
+            snapshot: self.snapshot.clone(),
+        }));
+    }
+}

@@ -1,0 +1,125 @@
+//! Decides which shards to split and to merge. No I/O.
+//!
+//! A split shard's keys are divided by name into parts, which are spread evenly over the workers. Each of those caches the
+//! whole shard, so only a shard that balancing cannot even out is split. Its holder makes every change of layout:
+//!
+//! 1. **Split.** It rewrites the shard's record as split, which fences its own earlier writes. The parts are now free.
+//! 2. A worker acquires a part by writing its record with the number of the split. It starts work only after a read has shown
+//!    both that record and the shard in that split.
+//! 3. **Merge.** The holder rewrites the record as merging, after which no read lets work in a part start.
+//! 4. It deletes the parts' records, which fences all work that had started.
+//! 5. Once a read shows none, it rewrites the record as whole. A delayed request may still create a part's record, but no
+//!    worker ever acts on that.
+//!
+//! So at every revision, each key is covered by at most one lease under which a worker writes.
+
+/// The maximum number of split shards, which bounds the number of Leases and each worker's cache.
+const MAX_SPLIT_SHARDS: usize = 8;
+
+/// The sizes of a group's shards, as one worker knows them.
+#[derive(Debug, Clone)]
+pub(super) struct Sizes {
+    /// The number of keys from which a shard may be split; 0 if none may.
+    pub(super) threshold: u64,
+    /// The number of healthy workers.
+    pub(super) workers: u64,
+    pub(super) shards: Vec<Size>,
+}
+
+/// The size of a shard.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Size {
+    pub(super) shard: u32,
+    pub(super) keys: u64,
+    /// This worker holds it and has counted it. Other counts may be minutes old.
+    pub(super) own: bool,
+    pub(super) split: bool,
+}
+
+impl Sizes {
+    fn whole(&self) -> impl Iterator<Item = &Size> {
+        self.shards.iter().filter(|size| !size.split)
+    }
+
+    fn may_split(&self) -> bool {
+        self.threshold > 0 && self.workers > 1
+    }
+
+    /// An own shard that has more than a worker's share of the keys in whole shards. It must also have most of this
+    /// worker's keys, since the other workers' counts lag while a cluster grows.
+    pub(super) fn to_split(&self) -> Option<u32> {
+        let own = || self.whole().filter(|size| size.own);
+        let largest = own().max_by_key(|size| size.keys)?;
+        let has_room = self.shards.iter().filter(|size| size.split).count() < MAX_SPLIT_SHARDS;
+        let is_oversized = largest.keys >= self.threshold
+            && largest.keys.saturating_mul(self.workers) > total(self.whole())
+            && largest.keys.saturating_mul(2) > total(own());
+        (self.may_split() && has_room && is_oversized).then_some(largest.shard)
+    }
+
+    /// The own split shards that have less than half the size at which they would be split.
+    pub(super) fn to_merge(&self) -> Vec<u32> {
+        let others = total(self.whole());
+        let is_small = |keys: u64| {
+            keys.saturating_mul(2) < self.threshold
+                || keys.saturating_mul(2 * self.workers) < others.saturating_add(keys)
+        };
+        let own = self.shards.iter().filter(|size| size.own && size.split);
+        own.filter(|size| !self.may_split() || is_small(size.keys)).map(|size| size.shard).collect()
+    }
+}
+
+fn total<'a>(shards: impl Iterator<Item = &'a Size>) -> u64 {
+    shards.fold(0, |sum, size| sum.saturating_add(size.keys))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    fn sizes(workers: u64, own: &[u64], others: &[u64]) -> Sizes {
+        let all = own.iter().map(|keys| (*keys, true)).chain(others.iter().map(|keys| (*keys, false)));
+        let shards = (0..).zip(all).map(|(shard, (keys, own))| Size { shard, keys, own, split: false }).collect();
+        Sizes { threshold: 200, workers, shards }
+    }
+
+    #[test]
+    fn only_a_shard_that_balancing_cannot_even_out_is_split() {
+        assert_eq!(sizes(4, &[3, 200, 5], &[10, 20]).to_split(), Some(1));
+        assert_eq!(sizes(4, &[3, 199, 5], &[10, 20]).to_split(), None, "it is small");
+        assert_eq!(sizes(1, &[3, 5000], &[]).to_split(), None, "there is no other worker");
+        assert_eq!(sizes(2, &[1000], &[1000]).to_split(), None, "the load is even");
+        assert_eq!(sizes(4, &[10], &[5000]).to_split(), None, "another worker holds it");
+        assert_eq!(sizes(32, &[400; 4], &[0; 124]).to_split(), None, "the other counts may be stale");
+        assert_eq!(Sizes { threshold: 0, ..sizes(4, &[5000], &[]) }.to_split(), None, "splits are disabled");
+    }
+
+    #[test]
+    fn a_shard_is_merged_when_it_is_no_longer_outstanding() {
+        let to_merge = |mut sizes: Sizes| {
+            sizes.shards[0].split = true;
+            sizes.to_merge().pop()
+        };
+        assert_eq!(to_merge(sizes(4, &[100], &[10])), None);
+        assert_eq!(to_merge(sizes(4, &[99], &[10])), Some(0), "it has shrunk");
+        assert_eq!(to_merge(sizes(4, &[300], &[1000; 3])), Some(0), "the others have grown");
+        assert_eq!(to_merge(sizes(1, &[5000], &[])), Some(0), "one worker is left");
+    }
+
+    #[test]
+    fn splits_are_bounded_and_never_undone_by_the_same_sizes() {
+        for seed in 0..500 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let keys: Vec<u64> = (0..16).map(|_| 1 << random.random_range(0..30)).collect();
+            let mut all = sizes(random.random_range(1..9), &keys, &[]);
+            while let Some(shard) = all.to_split() {
+                all.shards[shard as usize].split = true;
+                assert_eq!(all.to_merge().pop(), None, "seed {seed}");
+            }
+            assert!(all.shards.iter().filter(|size| size.split).count() <= MAX_SPLIT_SHARDS, "seed {seed}");
+        }
+    }
+}
