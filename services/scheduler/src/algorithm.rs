@@ -1,14 +1,16 @@
 //! Selects a node for a Pod: runs the filter plugins, then the score plugins, and takes the highest score.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rand::Rng;
 
 use crate::diagnosis::Unschedulable;
+use crate::equivalence::NodeResults;
 use crate::framework::{Check, Prepared, Rejection, Reservation, SchedulingInput};
-use crate::model::NodeInfo;
+use crate::model::{NodeInfo, PodInfo};
 use crate::plugins::Profile;
+use crate::snapshot::Snapshot;
 
 /// In a smaller cluster every node is evaluated.
 const MIN_FEASIBLE_NODES: usize = 100;
@@ -60,71 +62,107 @@ pub fn filter<'a>(
 
 /// What the filter plugins have computed for one attempt to schedule a Pod.
 pub struct CycleState<'a> {
-    nodes: &'a [Arc<NodeInfo>],
-    checks: Vec<(&'static str, Box<dyn Check + 'a>)>,
+    snapshot: &'a Snapshot,
+    checks: Vec<PluginCheck<'a>>,
     /// The only nodes worth checking, and the plugins that narrowed them down.
     node_names: Option<BTreeSet<String>>,
     narrowing: Vec<&'static str>,
 }
 
+struct PluginCheck<'a> {
+    plugin: &'static str,
+    is_node_local: bool,
+    check: Box<dyn Check + 'a>,
+}
+
 impl<'a> CycleState<'a> {
     /// Runs PreFilter. Fails if a plugin rules out every node.
     pub fn new(profile: &Profile, input: SchedulingInput<'a>) -> Result<Self, Box<Unschedulable>> {
-        let nodes = input.snapshot.nodes();
-        let mut state = Self { nodes, checks: Vec::new(), node_names: None, narrowing: Vec::new() };
+        let snapshot = input.snapshot;
+        let mut state = Self { snapshot, checks: Vec::new(), node_names: None, narrowing: Vec::new() };
         for filter in &profile.filters {
-            match filter.prepare(input) {
-                Prepared::Skip => {}
-                Prepared::Check(check) => state.checks.push((filter.name(), check)),
+            let check = match filter.prepare(input) {
+                Prepared::Skip => continue,
+                Prepared::Check(check) => check,
                 Prepared::Only(names, check) => {
                     state.narrowing.push(filter.name());
                     state.node_names = Some(match state.node_names {
                         None => names,
                         Some(before) => &before & &names,
                     });
-                    state.checks.push((filter.name(), check));
+                    check
                 }
                 Prepared::Refuse(reason) => {
-                    return Err(Box::new(Unschedulable::rejected_in_pre_filter(nodes.len(), reason, filter.name())));
+                    let nodes = snapshot.nodes().len();
+                    return Err(Box::new(Unschedulable::rejected_in_pre_filter(nodes, reason, filter.name())));
                 }
-            }
+            };
+            state.checks.push(PluginCheck { plugin: filter.name(), is_node_local: filter.is_node_local(), check });
         }
         Ok(state)
     }
 
     /// Runs Filter; see [`filter`].
     pub fn filter(&self, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
-        let is_candidate =
-            |node: &&Arc<NodeInfo>| self.node_names.as_ref().is_none_or(|names| names.contains(node.name()));
-        let candidates: Vec<&Arc<NodeInfo>> = self.nodes.iter().filter(is_candidate).collect();
-        let enough = feasible_nodes_to_find(candidates.len());
-        let mut feasible = Vec::new();
-        let mut rejected: BTreeMap<String, (&'static str, Rejection)> = BTreeMap::new();
-        let offset = *start;
-        let mut evaluated = 0;
-        for i in 0..candidates.len() {
-            let node = candidates[(offset + i) % candidates.len()];
-            evaluated += 1;
-            match self.checks.iter().try_for_each(|(name, check)| check.check(node).map_err(|reason| (*name, reason))) {
-                Ok(()) => feasible.push(node.as_ref()),
-                Err(rejection) => {
-                    rejected.insert(node.name().to_owned(), rejection);
+        self.filter_reusing(&mut NodeResults::default(), start)
+    }
+
+    /// Like [`Self::filter`], with the results of earlier Pods of the same signature.
+    pub(crate) fn filter_reusing(
+        &self,
+        results: &mut NodeResults,
+        start: &mut usize,
+    ) -> Result<Feasible<'a>, Box<Unschedulable>> {
+        match &self.node_names {
+            None => self.search(self.snapshot.nodes().iter(), results, start),
+            Some(names) => {
+                let named: Vec<_> = names.iter().filter_map(|name| self.snapshot.node(name)).collect();
+                self.search(named.iter().copied(), results, start)
+            }
+        }
+    }
+
+    fn search(
+        &self,
+        candidates: impl ExactSizeIterator<Item = &'a Arc<NodeInfo>> + Clone,
+        results: &mut NodeResults,
+        start: &mut usize,
+    ) -> Result<Feasible<'a>, Box<Unschedulable>> {
+        let (local, shared): (Vec<_>, Vec<_>) = self.checks.iter().partition(|check| check.is_node_local);
+        let count = candidates.len();
+        let (offset, enough) = (*start % count.max(1), feasible_nodes_to_find(count));
+        let mut feasible = Feasible { nodes: Vec::with_capacity(enough), evaluated: 0 };
+        for node in candidates.clone().skip(offset).chain(candidates.clone().take(offset)) {
+            feasible.evaluated += 1;
+            let passes = |checks: &[&PluginCheck<'_>]| checks.iter().all(|one| one.check.passes(node));
+            if results.feasible.get_or_compute(node, || passes(&local)) && passes(&shared) {
+                feasible.nodes.push(node);
+                if feasible.nodes.len() == enough {
+                    break;
                 }
             }
-            if feasible.len() >= enough {
-                break;
-            }
         }
-        *start = if candidates.is_empty() { 0 } else { (offset + evaluated) % candidates.len() };
-        if feasible.is_empty() {
-            return Err(Box::new(Unschedulable::no_feasible_node(self.nodes.len(), rejected, &self.narrowing)));
-        }
-        Ok(Feasible { nodes: feasible, evaluated })
+        *start = (offset + feasible.evaluated) % count.max(1);
+        if feasible.nodes.is_empty() { Err(self.diagnose(candidates)) } else { Ok(feasible) }
+    }
+
+    /// Collects the first rejection of each node.
+    fn diagnose(&self, nodes: impl Iterator<Item = &'a Arc<NodeInfo>>) -> Box<Unschedulable> {
+        let rejected = nodes.filter_map(|node| {
+            let rejection = self.checks.iter().find_map(|one| Some((one.plugin, one.check.check(node).err()?)))?;
+            Some((node.name().to_owned(), rejection))
+        });
+        Box::new(Unschedulable::no_feasible_node(self.snapshot.nodes().len(), rejected.collect(), &self.narrowing))
+    }
+
+    /// Runs Filter on a copy of a node from which these Pods were removed.
+    pub(crate) fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+        self.checks.iter().try_for_each(|one| one.check.check_without(node, evicted))
     }
 
     /// What the plugins must set aside on the chosen node.
     pub fn reservations(&self, node: &NodeInfo) -> Vec<Box<dyn Reservation>> {
-        self.checks.iter().filter_map(|(_, check)| check.reserve(node)).collect()
+        self.checks.iter().filter_map(|one| one.check.reserve(node)).collect()
     }
 }
 
@@ -135,24 +173,44 @@ pub fn score<'a>(
     feasible: &[&'a NodeInfo],
     ties: &mut dyn TieBreak,
 ) -> &'a NodeInfo {
-    let totals = totals(profile, input, feasible);
-    let best = totals.iter().copied().max().unwrap_or_default();
-    let equal: Vec<&NodeInfo> =
-        feasible.iter().zip(&totals).filter(|(_, total)| **total == best).map(|(node, _)| *node).collect();
-    equal[ties.pick(equal.len()).min(equal.len() - 1)]
+    feasible[best(&totals(profile, input, feasible), ties)]
+}
+
+/// The position of the highest total.
+pub(crate) fn best(totals: &[i64], ties: &mut dyn TieBreak) -> usize {
+    let highest = totals.iter().max();
+    let mut equal = (0..totals.len()).filter(|at| totals.get(*at) == highest);
+    let count = equal.clone().count();
+    equal.nth(ties.pick(count).min(count.saturating_sub(1))).unwrap_or_default()
 }
 
 /// The weighted sums of the scores.
 pub fn totals<'a>(profile: &Profile, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Vec<i64> {
+    totals_reusing(&mut NodeResults::default(), profile, input, feasible)
+}
+
+/// Like [`totals`], with the results of earlier Pods of the same signature.
+pub(crate) fn totals_reusing<'a>(
+    results: &mut NodeResults,
+    profile: &Profile,
+    input: SchedulingInput<'a>,
+    feasible: &[&'a NodeInfo],
+) -> Vec<i64> {
     let mut totals = vec![0; feasible.len()];
     if feasible.len() < 2 {
         return totals;
     }
-    for (weight, plugin) in &profile.scores {
+    let mut scores = Vec::with_capacity(feasible.len());
+    for (position, (weight, plugin)) in profile.scores.iter().enumerate() {
         let Some(rate) = plugin.prepare(input, feasible) else { continue };
-        let mut scores: Vec<i64> = feasible.iter().map(|node| rate.rate(node)).collect();
+        if plugin.is_node_local() {
+            let cached = results.scores(position);
+            scores.extend(feasible.iter().map(|node| cached.get_or_compute(node, || rate.rate(node))));
+        } else {
+            scores.extend(feasible.iter().map(|node| rate.rate(node)));
+        }
         rate.normalize(feasible, &mut scores);
-        totals.iter_mut().zip(&scores).for_each(|(total, score)| *total += weight * score);
+        totals.iter_mut().zip(scores.drain(..)).for_each(|(total, score)| *total += weight * score);
     }
     totals
 }

@@ -3,7 +3,7 @@
 //! A placed Pod is *assumed*: it counts against its node's resources at once, before the binding appears in the watch. The
 //! watch event confirms it, and a failed binding removes it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
@@ -14,13 +14,13 @@ use crate::snapshot::Snapshot;
 /// The scheduler's view of the cluster.
 #[derive(Debug, Default)]
 pub struct Cache {
-    nodes: BTreeMap<String, Arc<NodeInfo>>,
+    snapshot: Snapshot,
     /// Pods by UID, including those on unknown nodes.
     pods: HashMap<String, Placed>,
+    /// The node names and UIDs of the Pods on unknown nodes.
+    orphans: BTreeSet<(String, String)>,
     /// Preempting Pods by UID, with their nominated nodes.
     nominated: HashMap<String, (Arc<PodInfo>, String)>,
-    namespaces: Arc<BTreeMap<String, LabelMap>>,
-    storage: Arc<Storage>,
 }
 
 #[derive(Debug)]
@@ -36,26 +36,32 @@ impl Cache {
     /// Adds or updates a node.
     pub fn set_node(&mut self, node: Arc<Node>) {
         let mut info = NodeInfo::new(node);
-        match self.nodes.get(info.name()) {
+        match self.snapshot.node(info.name()) {
             Some(existing) => existing.pods().iter().for_each(|pod| info.add_pod(pod.clone())),
-            None => {
-                let here = self.pods.values().filter(|placed| placed.node == info.name());
-                let mut here: Vec<Arc<PodInfo>> = here.map(|placed| placed.pod.clone()).collect();
-                here.sort_by(|a, b| a.uid().cmp(b.uid()));
-                here.into_iter().for_each(|pod| info.add_pod(pod));
-            }
+            None => self.adopt_orphans(info.name()).into_iter().for_each(|pod| info.add_pod(pod)),
         }
-        self.nodes.insert(info.name().to_owned(), Arc::new(info));
+        self.snapshot.set_node(info);
+    }
+
+    fn adopt_orphans(&mut self, node: &str) -> Vec<Arc<PodInfo>> {
+        let from = self.orphans.range((node.to_owned(), String::new())..);
+        let adopted: Vec<_> = from.take_while(|(name, _)| name == node).cloned().collect();
+        adopted.iter().for_each(|orphan| {
+            self.orphans.remove(orphan);
+        });
+        adopted.iter().filter_map(|(_, uid)| self.pod(uid).cloned()).collect()
     }
 
     /// Removes a node.
     pub fn remove_node(&mut self, name: &str) {
-        self.nodes.remove(name);
+        if let Some(node) = self.snapshot.remove_node(name) {
+            self.orphans.extend(node.pods().iter().map(|pod| (name.to_owned(), pod.uid().to_owned())));
+        }
     }
 
     /// The cached node.
     pub fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
-        self.nodes.get(name)
+        self.snapshot.node(name)
     }
 
     /// Adds or updates a bound Pod, which may have been assumed.
@@ -108,58 +114,81 @@ impl Cache {
     /// Removes a Pod.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         let placed = self.pods.remove(uid)?;
-        if let Some(node) = self.nodes.get_mut(&placed.node) {
-            Arc::make_mut(node).remove_pod(uid);
+        if !self.snapshot.remove_pod(&placed.node, &placed.pod) {
+            self.orphans.remove(&(placed.node, uid.to_owned()));
         }
         Some(placed.pod)
     }
 
     fn place(&mut self, pod: Arc<PodInfo>, node: String, assumed: bool) {
         self.remove_pod(pod.uid());
-        if let Some(info) = self.nodes.get_mut(&node) {
-            Arc::make_mut(info).add_pod(pod.clone());
+        if !self.snapshot.add_pod(&node, &pod) {
+            self.orphans.insert((node.clone(), pod.uid().to_owned()));
         }
         self.pods.insert(pod.uid().to_owned(), Placed { pod, node, assumed });
     }
 
     /// Records a namespace's labels.
     pub fn set_namespace(&mut self, name: &str, labels: Option<&LabelMap>) {
-        Arc::make_mut(&mut self.namespaces).insert(name.to_owned(), labels.cloned().unwrap_or_default());
+        self.snapshot.set_namespace(name, Some(labels.cloned().unwrap_or_default()));
     }
 
     /// Removes a namespace.
     pub fn remove_namespace(&mut self, name: &str) {
-        Arc::make_mut(&mut self.namespaces).remove(name);
+        self.snapshot.set_namespace(name, None);
     }
 
     /// The storage objects.
     pub fn storage(&self) -> &Storage {
-        &self.storage
+        self.snapshot.storage()
     }
 
     /// The storage objects, to change them. This copies them if a snapshot is still alive.
     pub fn storage_mut(&mut self) -> &mut Storage {
-        Arc::make_mut(&mut self.storage)
+        self.snapshot.storage_mut()
     }
 
-    /// A snapshot in which nominated Pods of equal or higher priority count against their nodes.
+    /// A snapshot in which nominated Pods of equal or higher priority count against their nodes. If there are any, this
+    /// copies the cluster; [`Self::with_snapshot_for`] does not.
     pub fn snapshot_for(&self, pod: &PodInfo) -> Snapshot {
         let mut snapshot = self.snapshot();
-        for (uid, (other, node)) in &self.nominated {
-            let counts = uid != pod.uid() && other.priority() >= pod.priority() && !self.pods.contains_key(uid);
-            if let Some(node) = snapshot.node(node).filter(|_| counts) {
-                let mut with = NodeInfo::clone(node);
-                with.add_pod(other.clone());
-                snapshot = snapshot.with_node(with);
-            }
+        for (other, node) in self.nominated_before(pod) {
+            snapshot.add_pod(&node, &other);
         }
         snapshot
     }
 
-    /// A snapshot of the cluster.
+    /// Calls `read` with what [`Self::snapshot_for`] would return.
+    pub fn with_snapshot_for<T>(&mut self, pod: &PodInfo, read: impl FnOnce(&Snapshot) -> T) -> T {
+        let nominated = self.nominated_before(pod);
+        for (other, node) in &nominated {
+            self.snapshot.add_pod(node, other);
+        }
+        let result = read(&self.snapshot);
+        for (other, node) in &nominated {
+            self.snapshot.remove_pod(node, other);
+        }
+        result
+    }
+
+    /// The nominated Pods that take precedence over this one, with their nodes.
+    fn nominated_before(&self, pod: &PodInfo) -> Vec<(Arc<PodInfo>, String)> {
+        let counts = |other: &PodInfo| {
+            other.uid() != pod.uid() && other.priority() >= pod.priority() && !self.pods.contains_key(other.uid())
+        };
+        self.nominated.values().filter(|(other, _)| counts(other)).cloned().collect()
+    }
+
+    /// A snapshot of the cluster. The next change copies the cluster if the snapshot is still alive.
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot::new(self.nodes.values().cloned().collect(), self.namespaces.clone())
-            .with_storage(self.storage.clone())
+        self.snapshot.clone()
+    }
+
+    /// Frees the counts that were not used since the previous call, and the capacity that removed Pods have left.
+    pub(crate) fn evict_idle(&mut self) {
+        self.snapshot.evict_idle();
+        self.pods.shrink_to(2 * self.pods.len());
+        self.nominated.shrink_to_fit();
     }
 }
 

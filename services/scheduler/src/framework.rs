@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use trireme_client::Client;
 use trireme_machinery::labels::Selector;
@@ -60,6 +61,29 @@ impl Rejection {
     }
 }
 
+/// A [`Rejection`] with a constant reason, which takes no allocation.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Violation {
+    reason: &'static str,
+    preemptible: bool,
+}
+
+impl Violation {
+    pub(crate) const fn unresolvable(reason: &'static str) -> Self {
+        Self { reason, preemptible: false }
+    }
+
+    pub(crate) const fn preemptible(reason: &'static str) -> Self {
+        Self { reason, preemptible: true }
+    }
+}
+
+impl From<Violation> for Rejection {
+    fn from(Violation { reason, preemptible }: Violation) -> Self {
+        Self { reasons: vec![reason.to_owned()], preemptible }
+    }
+}
+
 /// The result of a filter's preparation.
 pub enum Prepared<'a> {
     /// Every node passes.
@@ -74,8 +98,19 @@ pub enum Prepared<'a> {
 
 /// Filters nodes for one Pod.
 pub trait Check {
-    /// Whether the pod can run on the node.
+    /// Whether the pod can run on this node of the snapshot.
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection>;
+
+    /// Like [`Self::check`], without the reasons.
+    fn passes(&self, node: &NodeInfo) -> bool {
+        self.check(node).is_ok()
+    }
+
+    /// Like [`Self::check`], for a copy of a node from which preemption has removed these Pods. A check whose state
+    /// was computed from the snapshot's Pods must discount them (Kubernetes' RemovePod).
+    fn check_without(&self, node: &NodeInfo, _evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+        self.check(node)
+    }
 
     /// What the plugin must set aside for the Pod on the chosen node, which has passed [`Self::check`].
     fn reserve(&self, _node: &NodeInfo) -> Option<Box<dyn Reservation>> {
@@ -120,6 +155,12 @@ pub trait Filter: Send + Sync {
     /// The plugin's name in Kubernetes.
     fn name(&self) -> &'static str;
 
+    /// Whether its result for a node depends only on that node, the Pods on it, and the Pod's requests, host ports,
+    /// images, tolerations and choice of nodes. Such results are reused until the node changes.
+    fn is_node_local(&self) -> bool {
+        false
+    }
+
     /// Computes the cycle state (PreFilter).
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a>;
 
@@ -145,6 +186,11 @@ pub trait Rate {
 pub trait Score: Send + Sync {
     /// The plugin's name in Kubernetes.
     fn name(&self) -> &'static str;
+
+    /// Like [`Filter::is_node_local`], for the raw score.
+    fn is_node_local(&self) -> bool {
+        false
+    }
 
     /// Computes the cycle state (PreScore); `None` if all nodes would score the same.
     fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>>;

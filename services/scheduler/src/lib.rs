@@ -4,6 +4,9 @@
 //! [`algorithm`] runs the filter and score [`plugins`], and [`preemption`] selects victims. Pending Pods are in the
 //! [`queue`], and nodes with their bound and assumed Pods in the [`cache`]; both are plain data.
 //!
+//! An attempt does not visit the cluster's Pods. The snapshot keeps counts per topology domain up to date, and the
+//! `equivalence` cache reuses per-node results among identical Pods.
+//!
 //! One supervised actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a time, and never
 //! waits for the network: bindings and status updates are written by tasks.
 //!
@@ -22,9 +25,13 @@ mod config;
 pub mod diagnosis;
 mod driver;
 mod entry;
+mod equivalence;
 mod error;
 pub mod framework;
 pub mod hints;
+#[cfg(test)]
+mod incremental_tests;
+mod lru;
 pub mod model;
 pub mod plugins;
 pub mod preemption;

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use trireme_machinery::labels::Selector;
 
+use crate::algorithm::CycleState;
 use crate::diagnosis::Unschedulable;
-use crate::framework::{Prepared, Rejection, SchedulingInput};
+use crate::framework::{Rejection, SchedulingInput};
 use crate::model::{NodeInfo, PodInfo};
 use crate::plugins::Profile;
 
@@ -55,11 +56,15 @@ pub fn find(profile: &Profile, input: SchedulingInput<'_>, found: &Unschedulable
     if is_waiting_for_victims(input, found) {
         return no_victims("not eligible due to a terminating pod on the nominated node.".to_owned());
     }
+    let state = match CycleState::new(profile, input) {
+        Ok(state) => state,
+        Err(refusal) => return no_victims(refusal.to_string()),
+    };
     let mut candidates = Vec::new();
     let mut failures = BTreeMap::new();
     for (name, rejection) in &found.rejections {
         let Some(node) = input.snapshot.node(name).filter(|_| rejection.preemptible) else { continue };
-        match victims_on(profile, input, node, budgets) {
+        match victims_on(&state, input, node, budgets) {
             Ok(victims) => candidates.push(victims),
             Err(rejection) => {
                 failures.insert(name.clone(), rejection);
@@ -106,13 +111,15 @@ fn is_preempted(pod: &PodInfo) -> bool {
 }
 
 fn victims_on(
-    profile: &Profile,
+    state: &CycleState<'_>,
     input: SchedulingInput<'_>,
     node: &NodeInfo,
     budgets: &[Budget],
 ) -> Result<Victims, Rejection> {
-    let mut lower_priority: Vec<Arc<PodInfo>> =
-        node.pods().iter().filter(|pod| pod.priority() < input.pod.priority()).cloned().collect();
+    let priority = input.pod.priority();
+    // If no Pod in the cluster has a lower priority, those of the node need not be visited.
+    let pods = if input.snapshot.lowest_priority() < Some(priority) { node.pods() } else { &[] };
+    let mut lower_priority: Vec<Arc<PodInfo>> = pods.iter().filter(|pod| pod.priority() < priority).cloned().collect();
     if lower_priority.is_empty() {
         return Err(Rejection::unresolvable("No preemption victims found for incoming pod"));
     }
@@ -120,25 +127,24 @@ fn victims_on(
     for pod in &lower_priority {
         without.remove_pod(pod.uid());
     }
-    fits(profile, input, &without)?;
+    let mut evicted = lower_priority.clone();
+    state.check_without(&without, &evicted)?;
     lower_priority.sort_by_key(|pod| importance(pod));
     let (protected, free) = by_budget(lower_priority, budgets);
-    let mut victims = Vec::new();
     let mut violations = 0;
     for (pod, is_protected) in
         protected.into_iter().map(|pod| (pod, true)).chain(free.into_iter().map(|pod| (pod, false)))
     {
-        let mut with = without.clone();
-        with.add_pod(pod.clone());
-        if fits(profile, input, &with).is_ok() {
-            without = with;
-        } else {
+        without.add_pod(pod.clone());
+        evicted.retain(|other| !Arc::ptr_eq(other, &pod));
+        if state.check_without(&without, &evicted).is_err() {
+            without.remove_pod(pod.uid());
+            evicted.push(pod);
             violations += usize::from(is_protected);
-            victims.push(pod);
         }
     }
-    victims.sort_by_key(|pod| importance(pod));
-    Ok(Victims { node: node.name().to_owned(), pods: victims, violations })
+    evicted.sort_by_key(|pod| importance(pod));
+    Ok(Victims { node: node.name().to_owned(), pods: evicted, violations })
 }
 
 /// Sorts by descending priority, then oldest first.
@@ -162,20 +168,6 @@ fn by_budget(pods: Vec<Arc<PodInfo>>, budgets: &[Budget]) -> (Vec<Arc<PodInfo>>,
         }
         violates
     })
-}
-
-/// Whether the Pod passes the filters on this hypothetical node.
-fn fits(profile: &Profile, input: SchedulingInput<'_>, node: &NodeInfo) -> Result<(), Rejection> {
-    let snapshot = input.snapshot.with_node(node.clone());
-    let input = SchedulingInput { snapshot: &snapshot, ..input };
-    for filter in &profile.filters {
-        match filter.prepare(input) {
-            Prepared::Skip => {}
-            Prepared::Check(check) | Prepared::Only(_, check) => check.check(node)?,
-            Prepared::Refuse(reason) => return Err(Rejection::unresolvable(reason)),
-        }
-    }
-    Ok(())
 }
 
 // === impl Victims ===

@@ -22,6 +22,7 @@ pub(crate) fn pod(name: &str) -> PodBuilder {
 }
 
 pub(crate) struct NodeBuilder(Value);
+#[derive(Clone)]
 pub(crate) struct PodBuilder(Value);
 
 impl NodeBuilder {
@@ -60,6 +61,14 @@ impl PodBuilder {
         self.set(&["metadata", "labels", key], value.into())
     }
 
+    pub(crate) fn named(self, name: &str) -> Self {
+        self.set(&["metadata", "name"], name.into()).set(&["metadata", "uid"], name.into())
+    }
+
+    pub(crate) fn terminating(self) -> Self {
+        self.set(&["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z".into())
+    }
+
     pub(crate) fn on(self, node: &str) -> Self {
         self.set(&["spec", "nodeName"], node.into())
     }
@@ -88,6 +97,10 @@ impl PodBuilder {
 
     pub(crate) fn priority(self, priority: i32) -> Self {
         self.set(&["spec", "priority"], priority.into())
+    }
+
+    pub(crate) fn json(self) -> Value {
+        self.0
     }
 
     pub(crate) fn build(self) -> Arc<Pod> {

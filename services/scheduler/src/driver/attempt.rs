@@ -8,11 +8,14 @@ use trireme_client::wake;
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::{NAMESPACE, NODE, OBJECT, POD_UID};
 
+use super::informers::Informers;
 use super::{Scheduler, SharedPod, replicas, report};
 use crate::algorithm::{self, CycleState};
 use crate::diagnosis::Unschedulable;
+use crate::equivalence::NodeResults;
 use crate::framework::{Reservation, SchedulingInput};
 use crate::model::{NodeInfo, selector};
+use crate::plugins::Profile;
 use crate::preemption::{self, Budget, Victims};
 use crate::queue::QueuedPod;
 
@@ -65,44 +68,50 @@ impl Scheduler {
     /// Finds the best node.
     fn place(&mut self, pod: &SharedPod) -> Result<Choice, (Box<Unschedulable>, Option<Victims>)> {
         let replicas = replicas::of(pod, &self.informers);
-        let snapshot = self.cache.snapshot_for(pod);
-        let input = SchedulingInput { pod, snapshot: &snapshot, replicas: &replicas };
-        let filter = trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
-        let filtered = filter.in_scope(|| {
-            let state = CycleState::new(&self.profile, input)?;
-            state.filter(&mut self.start).map(|feasible| (state, feasible))
-        });
-        let (state, feasible) = match filtered {
-            Ok(found) => found,
-            Err(mut unschedulable) => {
-                let victims = self.preempt(input, &mut unschedulable);
-                return Err((unschedulable, victims));
-            }
-        };
-        drop(filter);
-        let score = trireme_telemetry::span("score").attribute("nodes", feasible.nodes.len() as i64).start();
-        let node = score.in_scope(|| self.choose(input, &feasible.nodes));
-        Ok((node.name().to_owned(), state.reservations(node)))
+        let Self { cache, profile, equivalence, informers, start, ties, .. } = self;
+        cache.with_snapshot_for(pod, |snapshot| {
+            let input = SchedulingInput { pod, snapshot, replicas: &replicas };
+            let mut unshared = NodeResults::default();
+            let results = equivalence.results(input).unwrap_or(&mut unshared);
+            let filter = trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
+            let filtered = filter.in_scope(|| {
+                let state = CycleState::new(profile, input)?;
+                state.filter_reusing(results, start).map(|feasible| (state, feasible.nodes))
+            });
+            let (state, feasible) = filtered.map_err(|mut unschedulable| {
+                let victims = preempt(profile, input, informers, &mut unschedulable);
+                (unschedulable, victims)
+            })?;
+            drop(filter);
+            let _score = trireme_telemetry::span("score").attribute("nodes", feasible.len() as i64).start();
+            let node = nominated_node(input, &feasible).unwrap_or_else(|| {
+                let totals = algorithm::totals_reusing(results, profile, input, &feasible);
+                feasible[algorithm::best(&totals, ties.as_mut())]
+            });
+            Ok((node.name().to_owned(), state.reservations(node)))
+        })
     }
+}
 
-    /// The Pod's nominated node if it is feasible, and otherwise the one with the highest score.
-    fn choose<'a>(&mut self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> &'a NodeInfo {
-        let nominated = feasible.iter().find(|node| node.name() == input.pod.nominated_node());
-        match nominated {
-            Some(node) => node,
-            None => algorithm::score(&self.profile, input, feasible, self.ties.as_mut()),
-        }
-    }
+/// The Pod's nominated node, if it is feasible.
+fn nominated_node<'a>(input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<&'a NodeInfo> {
+    let nominated = input.snapshot.node(input.pod.nominated_node())?;
+    feasible.iter().copied().find(|node| node.slot == nominated.slot)
+}
 
-    fn preempt(&self, input: SchedulingInput<'_>, unschedulable: &mut Unschedulable) -> Option<Victims> {
-        if unschedulable.no_nodes() || unschedulable.refusal.is_some() {
-            return None;
-        }
-        let budgets: Vec<Budget> = self.informers.budgets.store().list().iter().map(budget_of).collect();
-        let outcome = preemption::find(&self.profile, input, unschedulable, &budgets);
-        unschedulable.preemption = outcome.message;
-        outcome.victims
+fn preempt(
+    profile: &Profile,
+    input: SchedulingInput<'_>,
+    informers: &Informers,
+    unschedulable: &mut Unschedulable,
+) -> Option<Victims> {
+    if unschedulable.no_nodes() || unschedulable.refusal.is_some() {
+        return None;
     }
+    let budgets: Vec<Budget> = informers.budgets.store().list().iter().map(budget_of).collect();
+    let outcome = preemption::find(profile, input, unschedulable, &budgets);
+    unschedulable.preemption = outcome.message;
+    outcome.victims
 }
 
 pub(super) fn record_attempt(result: &'static str) {

@@ -8,8 +8,8 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::time::Instant;
 use trireme_client::{Change, Client, Event, Informer, Known, Tasks, Wakes};
 
-use super::Scheduler;
 use super::storage::StorageInformers;
+use super::{Scheduler, replicas};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{PodInfo, SlimPod};
 
@@ -40,7 +40,7 @@ impl Informers {
             pods,
             nodes: all(client, tasks),
             namespaces: all(client, tasks),
-            services: all(client, tasks),
+            services: Informer::builder(client).index(replicas::BY_SELECTOR, replicas::selector_index).start(tasks),
             replication_controllers: all(client, tasks),
             replica_sets: all(client, tasks),
             stateful_sets: all(client, tasks),

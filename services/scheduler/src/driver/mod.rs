@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler};
+use actix::{Actor, AsyncContext as _, Context, Handler};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -32,6 +32,7 @@ use trireme_service::actor::{self, Address, Limits, Timer};
 
 use crate::algorithm::{AtRandom, TieBreak};
 use crate::cache::Cache;
+use crate::equivalence::EquivalenceCache;
 use crate::plugins::Profile;
 use crate::queue::Queue;
 
@@ -41,6 +42,8 @@ use inputs::{Input, Inputs, Report};
 
 /// The maximum number of bindings in flight, and the capacity of the channel for their results.
 const MAX_BINDINGS: usize = 100;
+/// Cached results and counts are freed once they have not been used for this long, or at most twice as long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The actor's dependencies and settings.
 #[derive(Clone)]
@@ -61,7 +64,10 @@ pub(crate) struct Scheduler {
     profile: Profile,
     ties: Box<dyn TieBreak>,
     cache: Cache,
+    equivalence: EquivalenceCache,
     queue: Queue,
+    /// The gauges of [`Queue::counts`].
+    queue_sizes: [metrics::Gauge; 4],
     /// Where the next search through the nodes begins.
     start: usize,
     /// The epoch of the lease, while it is held.
@@ -87,6 +93,7 @@ impl Actor for Scheduler {
         // Only writes of the current epoch can still succeed, so a later one need not wait for them.
         let earlier_writes = self.writes.clone();
         self.lease_changed(async move { earlier_writes.wait().await });
+        context.run_interval(IDLE_TIMEOUT, |scheduler, _| scheduler.evict_idle());
         actor::poll_inputs(context, Self::poll_input);
     }
 }
@@ -127,7 +134,10 @@ impl Scheduler {
                 profile: Profile::default(),
                 ties: Box::new(AtRandom),
                 cache: Cache::default(),
+                equivalence: EquivalenceCache::default(),
                 queue: Queue::default(),
+                queue_sizes: ["active", "backoff", "unschedulable", "gated"]
+                    .map(|name| metrics::gauge!("scheduler_pending_pods", "queue" => name)),
                 start: 0,
                 held: None,
                 leading: None,
@@ -229,11 +239,14 @@ impl Scheduler {
         self.attempt(waiting);
     }
 
+    fn evict_idle(&mut self) {
+        self.cache.evict_idle();
+        self.equivalence.evict_idle();
+        self.queue.shrink();
+    }
+
     fn record_queue_sizes(&self) {
-        let names = ["active", "backoff", "unschedulable", "gated"];
-        for (name, count) in names.into_iter().zip(self.queue.counts()) {
-            metrics::gauge!("scheduler_pending_pods", "queue" => name).set(count as f64);
-        }
+        self.queue_sizes.iter().zip(self.queue.counts()).for_each(|(gauge, count)| gauge.set(count as f64));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use trireme_client::ObjectKey;
 use trireme_machinery::labels::Selector;
@@ -9,15 +10,32 @@ use trireme_machinery::labels::Selector;
 use super::informers::Informers;
 use crate::model::{PodInfo, selector};
 
+/// The name of the index that [`selector_index`] computes.
+pub(super) const BY_SELECTOR: &str = "selector";
+
+/// Indexes a Service by the first label of its selector, which all its Pods have.
+pub(super) fn selector_index(service: &Service) -> Vec<String> {
+    let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
+    selector_of(service).take(1).map(|label| index_value(namespace, label)).collect()
+}
+
+fn index_value(namespace: &str, (key, value): (&String, &String)) -> String {
+    format!("{namespace}/{key}={value}")
+}
+
+fn selector_of(service: &Service) -> impl Iterator<Item = (&String, &String)> {
+    service.spec.iter().flat_map(|spec| spec.selector.iter().flatten())
+}
+
 /// The selector of a pod's replicas; empty where it has none.
 pub(super) fn of(pod: &PodInfo, informers: &Informers) -> Selector {
     let mut labels: BTreeMap<String, String> = BTreeMap::new();
-    for service in informers.services.store().in_namespace(pod.namespace()) {
-        let wanted = service.spec.as_ref().and_then(|spec| spec.selector.as_ref()).filter(|wanted| !wanted.is_empty());
-        if let Some(wanted) =
-            wanted.filter(|wanted| wanted.iter().all(|(key, value)| pod.labels().get(key) == Some(value)))
-        {
-            labels.extend(wanted.clone());
+    let services = informers.services.store();
+    for service in
+        pod.labels().iter().flat_map(|label| services.by_index(BY_SELECTOR, &index_value(pod.namespace(), label)))
+    {
+        if selector_of(&service).all(|(key, value)| pod.labels().get(key) == Some(value)) {
+            labels.extend(selector_of(&service).map(|(key, value)| (key.clone(), value.clone())));
         }
     }
     let references = pod.pod.metadata.owner_references.as_ref();

@@ -1,14 +1,17 @@
 //! A Pod's node affinity and inter-Pod affinity, parsed once.
 
-use k8s_openapi::api::core::v1::{Affinity, PodAffinityTerm, WeightedPodAffinityTerm};
+use k8s_openapi::api::core::v1::{self, Affinity, PodAffinityTerm, WeightedPodAffinityTerm};
 use std::collections::BTreeSet;
 
 use trireme_client::placement::node_term;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::placement::NodeTerm;
 
-use super::{LabelMap, NodeInfo, PodInfo};
-use crate::snapshot::Snapshot;
+use super::{LabelMap, NodeInfo, PodInfo, no_labels};
+use crate::snapshot::{Namespaces, Snapshot};
+
+/// The weight of a placed Pod's required affinity term for the Pods that it selects (`hardPodAffinityWeight`).
+const REQUIRED_WEIGHT: i64 = 1;
 
 /// The nodes that a Pod requires or prefers.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +22,13 @@ pub struct NodeAffinity {
     pub required: Option<Vec<NodeTerm>>,
     /// The preferred terms, with their weights.
     pub preferred: Vec<(i64, NodeTerm)>,
+}
+
+/// A pending Pod's [`NodeAffinity`] as a cache key. Parsed terms cannot be compared, so their source is.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeSelection {
+    parsed: NodeAffinity,
+    source: Option<v1::NodeAffinity>,
 }
 
 /// The Pods that a Pod must or should share a topology domain with, or avoid.
@@ -35,13 +45,29 @@ pub struct PodAffinity {
 }
 
 /// A Pod affinity term: a set of Pods and a topology key.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodTerm {
     /// Nodes with the same value of this label form a topology domain.
     pub topology_key: String,
     selector: Selector,
     namespaces: BTreeSet<String>,
     namespace_selector: Selector,
+}
+
+/// What a placed Pod's term does to its topology domain, for the Pods that the term selects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// They cannot run there.
+    Exclude,
+    /// This weight is added to its score.
+    Score(i64),
+}
+
+/// A term of a placed Pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DeclaredTerm {
+    pub(crate) effect: Effect,
+    pub(crate) term: PodTerm,
 }
 
 // === impl NodeAffinity ===
@@ -88,6 +114,25 @@ impl NodeAffinity {
     }
 }
 
+// === impl NodeSelection ===
+
+impl NodeSelection {
+    pub(crate) fn of(pod: &PodInfo) -> Self {
+        let source = pod.spec().and_then(|spec| spec.affinity.as_ref()?.node_affinity.clone());
+        Self { parsed: pod.node_affinity.clone(), source }
+    }
+
+    pub(crate) fn allows(&self, node: &NodeInfo) -> bool {
+        self.parsed.allows(node)
+    }
+}
+
+impl PartialEq for NodeSelection {
+    fn eq(&self, other: &Self) -> bool {
+        self.parsed.labels == other.parsed.labels && self.source == other.source
+    }
+}
+
 // === impl PodAffinity ===
 
 impl PodAffinity {
@@ -124,6 +169,27 @@ impl PodAffinity {
     pub fn has_preferences(&self) -> bool {
         !self.preferred.is_empty() || !self.preferred_anti.is_empty()
     }
+
+    /// The preferred terms, with negative weights for anti-affinity.
+    pub(crate) fn preferences(&self) -> impl Iterator<Item = (i64, &PodTerm)> {
+        let near = self.preferred.iter().map(|(weight, term)| (*weight, term));
+        near.chain(self.preferred_anti.iter().map(|(weight, term)| (-weight, term)))
+    }
+
+    /// All terms, with their effects on other Pods once this one is placed.
+    pub(crate) fn terms(&self) -> impl Iterator<Item = (Effect, &PodTerm)> {
+        let scoring = self.required.iter().map(|term| (REQUIRED_WEIGHT, term)).chain(self.preferences());
+        let excluding = self.required_anti.iter().map(|term| (Effect::Exclude, term));
+        excluding.chain(scoring.map(|(weight, term)| (Effect::Score(weight), term)))
+    }
+}
+
+// === impl DeclaredTerm ===
+
+impl DeclaredTerm {
+    pub(crate) fn is(&self, effect: Effect, term: &PodTerm) -> bool {
+        self.effect == effect && self.term == *term
+    }
 }
 
 // === impl PodTerm ===
@@ -144,9 +210,27 @@ impl PodTerm {
 
     /// Whether the term selects the Pod.
     pub fn matches(&self, pod: &PodInfo, snapshot: &Snapshot) -> bool {
-        let namespace = pod.namespace();
-        (self.namespaces.contains(namespace) || self.namespace_selector.matches(snapshot.namespace_labels(namespace)))
-            && self.selector.matches(pod.labels())
+        self.selects(pod, snapshot.namespaces())
+    }
+
+    pub(crate) fn selects(&self, pod: &PodInfo, namespaces: &Namespaces) -> bool {
+        let labels = || namespaces.get(pod.namespace()).unwrap_or(no_labels());
+        self.selector.matches(pod.labels())
+            && (self.namespaces.contains(pod.namespace()) || self.namespace_selector.matches(labels()))
+    }
+
+    pub(crate) fn selector(&self) -> &Selector {
+        &self.selector
+    }
+
+    pub(crate) fn has_namespace_selector(&self) -> bool {
+        self.namespace_selector != Selector::nothing()
+    }
+
+    /// The namespace of all Pods that it selects, if there is just one.
+    pub(crate) fn only_namespace(&self) -> Option<&str> {
+        let is_only = self.namespaces.len() == 1 && !self.has_namespace_selector();
+        self.namespaces.first().map(String::as_str).filter(|_| is_only)
     }
 
     /// The node's topology domain for this term.

@@ -37,3 +37,8 @@ pub(crate) fn selector(selector: Option<&LabelSelector>) -> Selector {
         .and_then(|value| Selector::from_label_selector(&value).ok())
         .unwrap_or_else(Selector::nothing)
 }
+
+/// The labels that everything matched by the selector has.
+pub(crate) fn exact_labels(selector: &Selector) -> impl Iterator<Item = (&str, &str)> {
+    selector.requirements().iter().filter_map(|term| Some((term.key.as_str(), selector.requires_exact(&term.key)?)))
+}

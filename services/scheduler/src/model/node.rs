@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use k8s_openapi::api::core::v1::{Node, Taint};
 use trireme_machinery::quantity::Quantity;
@@ -22,6 +23,14 @@ pub struct NodeInfo {
     pods: Vec<Arc<PodInfo>>,
     requested: Resources,
     scoring_requested: Resources,
+    /// Its position among the nodes of its snapshot.
+    pub(crate) slot: usize,
+    generation: u64,
+}
+
+fn next_generation() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 // === impl NodeInfo ===
@@ -51,7 +60,14 @@ impl NodeInfo {
             pods: Vec::new(),
             requested: Resources::default(),
             scoring_requested: Resources::default(),
+            slot: 0,
+            generation: next_generation(),
         }
+    }
+
+    /// Identifies this state of the node and its Pods among all states of all nodes. Never zero.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
     }
 
     /// The name.
@@ -105,11 +121,17 @@ impl NodeInfo {
         self.requested.add(&pod.requests);
         self.scoring_requested.add(&pod.scoring_requests);
         self.pods.push(pod);
+        self.generation = next_generation();
     }
 
     /// Removes a Pod.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
-        let at = self.pods.iter().position(|pod| pod.uid() == uid)?;
+        self.remove_pod_where(|pod| pod.uid() == uid)
+    }
+
+    pub(crate) fn remove_pod_where(&mut self, is_wanted: impl Fn(&Arc<PodInfo>) -> bool) -> Option<Arc<PodInfo>> {
+        let at = self.pods.iter().position(is_wanted)?;
+        self.generation = next_generation();
         let pod = self.pods.remove(at);
         self.requested.sub(&pod.requests);
         self.scoring_requested.sub(&pod.scoring_requests);

@@ -76,6 +76,12 @@ impl PodInfo {
         self.claims.iter().any(|claim| claim.key == *key)
     }
 
+    /// Its images as nodes list them: with the tag `latest` where they have none.
+    pub(crate) fn tagged_images(&self) -> impl Iterator<Item = String> {
+        let has_tag = |image: &str| image.rfind(':') > image.rfind('/');
+        self.images.iter().map(move |image| if has_tag(image) { image.clone() } else { format!("{image}:latest") })
+    }
+
     /// Namespace and name.
     pub fn key(&self) -> ObjectKey {
         ObjectKey::of(&self.pod.metadata)

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{Affinity, Pod, PodSpec, PodStatus};
 use serde::Deserialize;
 use trireme_client::Kept;
 use trireme_machinery::shard::Identity;
@@ -38,6 +38,7 @@ fn slim_spec(spec: PodSpec, is_pending: bool) -> PodSpec {
         return placed;
     }
     PodSpec {
+        affinity: spec.affinity.map(|all| Affinity { node_affinity: all.node_affinity, ..Affinity::default() }),
         preemption_policy: spec.preemption_policy,
         scheduler_name: spec.scheduler_name,
         scheduling_gates: spec.scheduling_gates,

@@ -1,7 +1,5 @@
 //! ImageLocality: prefers nodes that already have the Pod's images.
 
-use std::collections::HashMap;
-
 use crate::framework::{MAX_SCORE, Rate, SchedulingInput, Score};
 use crate::model::NodeInfo;
 
@@ -24,24 +22,13 @@ impl Score for ImageLocality {
         "ImageLocality"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let nodes = input.snapshot.nodes();
-        let mut existing: HashMap<String, f64> = HashMap::new();
-        let spread: Vec<(String, f64)> = input
-            .pod
-            .images
-            .iter()
-            .map(|image| {
-                let name = with_tag(image);
-                let fraction = *existing.entry(name.clone()).or_insert_with(|| {
-                    nodes.iter().filter(|node| node.images.contains_key(&name)).count() as f64
-                        / nodes.len().max(1) as f64
-                });
-                (name, fraction)
-            })
-            .collect();
-        let present = spread.iter().any(|(_, fraction)| *fraction > 0.0);
-        present.then(|| Box::new(Images { spread }) as Box<dyn Rate>)
+        let spread = input.snapshot.image_spread(input.pod);
+        (!spread.is_empty()).then(|| Box::new(Images { spread }) as Box<dyn Rate>)
     }
 }
 
@@ -53,10 +40,6 @@ impl Rate for Images {
         let present = self.spread.iter().map(size).sum::<i64>().clamp(MIN_THRESHOLD, max_threshold);
         MAX_SCORE * (present - MIN_THRESHOLD) / (max_threshold - MIN_THRESHOLD)
     }
-}
-
-fn with_tag(image: &str) -> String {
-    if image.rfind(':') > image.rfind('/') { image.to_owned() } else { format!("{image}:latest") }
 }
 
 #[cfg(test)]
@@ -75,7 +58,12 @@ mod tests {
         let scores = rate(&ImageLocality, &pod("p").info(), &snapshot, &Selector::everything()).unwrap();
         assert_eq!(scores[0], 0);
         assert!(scores[1] > 50, "{scores:?}");
-        assert_eq!(with_tag("reg:5000/a"), "reg:5000/a:latest");
-        assert_eq!(with_tag("reg/a:1"), "reg/a:1");
+    }
+
+    #[test]
+    fn an_image_without_a_tag_is_the_latest() {
+        let containers = json!([{"name": "a", "image": "reg:5000/a"}, {"name": "b", "image": "reg/a:1"}]);
+        let pod = pod("p").set(&["spec", "containers"], containers).info();
+        assert_eq!(pod.tagged_images().collect::<Vec<_>>(), ["reg:5000/a:latest", "reg/a:1"]);
     }
 }

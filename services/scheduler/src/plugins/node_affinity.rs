@@ -16,6 +16,10 @@ impl Filter for NodeAffinity {
         "NodeAffinity"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         let affinity = &input.pod.node_affinity;
         if affinity.is_empty() {
@@ -50,6 +54,10 @@ impl Check for Required<'_> {
 impl Score for NodeAffinity {
     fn name(&self) -> &'static str {
         "NodeAffinity"
+    }
+
+    fn is_node_local(&self) -> bool {
+        true
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {

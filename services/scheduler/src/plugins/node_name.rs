@@ -14,6 +14,10 @@ impl Filter for NodeName {
         "NodeName"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         match input.pod.node_name() {
             "" => Prepared::Skip,

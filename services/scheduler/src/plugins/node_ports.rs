@@ -14,6 +14,10 @@ impl Filter for NodePorts {
         "NodePorts"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         if input.pod.ports.is_empty() {
             Prepared::Skip

@@ -22,6 +22,10 @@ impl Filter for Fit {
         "NodeResourcesFit"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         Prepared::Check(Box::new(FitCheck(&input.pod.requests)))
     }
@@ -89,6 +93,10 @@ impl Score for Fit {
         "NodeResourcesFit"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
         Some(Box::new(LeastAllocated(&input.pod.scoring_requests)))
     }
@@ -110,14 +118,20 @@ impl Rate for LeastAllocated<'_> {
             free(node.allocatable.milli_cpu, used.milli_cpu, self.0.milli_cpu),
             free(node.allocatable.memory, used.memory, self.0.memory),
         ];
-        let counted: Vec<i64> = shares.into_iter().flatten().collect();
-        if counted.is_empty() { 0 } else { counted.iter().sum::<i64>() / counted.len() as i64 }
+        match shares {
+            [Some(cpu), Some(memory)] => (cpu + memory) / 2,
+            [cpu, memory] => cpu.or(memory).unwrap_or_default(),
+        }
     }
 }
 
 impl Score for BalancedAllocation {
     fn name(&self) -> &'static str {
         "NodeResourcesBalancedAllocation"
+    }
+
+    fn is_node_local(&self) -> bool {
+        true
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {

@@ -25,6 +25,10 @@ impl Filter for NodeUnschedulable {
         "NodeUnschedulable"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         if tolerates_cordon(input.pod.tolerations()) { Prepared::Skip } else { Prepared::Check(Box::new(Cordoned)) }
     }

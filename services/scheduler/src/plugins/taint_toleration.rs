@@ -18,6 +18,10 @@ impl Filter for TaintToleration {
         "TaintToleration"
     }
 
+    fn is_node_local(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         Prepared::Check(Box::new(Hard(input.pod.tolerations())))
     }
@@ -44,6 +48,10 @@ impl Check for Hard<'_> {
 impl Score for TaintToleration {
     fn name(&self) -> &'static str {
         "TaintToleration"
+    }
+
+    fn is_node_local(&self) -> bool {
+        true
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {

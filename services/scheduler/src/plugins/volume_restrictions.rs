@@ -1,7 +1,9 @@
 //! VolumeRestrictions: a ReadWriteOncePod claim serves one Pod in the whole cluster.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use trireme_client::Object;
+use trireme_client::{Object, ObjectKey};
 
 use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::{ClusterEvent, StorageEvent};
@@ -10,7 +12,10 @@ use crate::model::{NodeInfo, PodInfo};
 pub(crate) struct VolumeRestrictions;
 
 /// Rejects every node. Unlike a refusal, that lets preemption evict the Pod that uses the claim.
-struct InUse;
+struct InUse<'a> {
+    /// The claims, each with the number of Pods that use it.
+    claims: Vec<(&'a ObjectKey, usize)>,
+}
 
 impl Filter for VolumeRestrictions {
     fn name(&self) -> &'static str {
@@ -18,17 +23,17 @@ impl Filter for VolumeRestrictions {
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
-        let mut prepared = Prepared::Skip;
+        let mut claims = Vec::new();
         for used in input.pod.claims.iter().filter(|used| !used.ephemeral) {
             let Some(claim) = input.snapshot.storage().claims.get(&used.key) else {
                 return Prepared::Refuse(used.not_found());
             };
-            let mut placed = input.snapshot.nodes().iter().flat_map(|node| node.pods());
-            if is_exclusive(claim) && placed.any(|other| other.uses_claim(&used.key)) {
-                prepared = Prepared::Check(Box::new(InUse));
+            let users = if is_exclusive(claim) { input.snapshot.claim_users(&used.key) } else { 0 };
+            if users > 0 {
+                claims.push((&used.key, users));
             }
         }
-        prepared
+        if claims.is_empty() { Prepared::Skip } else { Prepared::Check(Box::new(InUse { claims })) }
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
@@ -47,10 +52,15 @@ fn is_exclusive(claim: &PersistentVolumeClaim) -> bool {
     claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode == "ReadWriteOncePod")
 }
 
-impl Check for InUse {
+impl Check for InUse<'_> {
     fn check(&self, _: &NodeInfo) -> Result<(), Rejection> {
         Err(Rejection::preemptible(
             "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod",
         ))
+    }
+
+    fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+        let evicted_users = |claim: &ObjectKey| evicted.iter().filter(|pod| pod.uses_claim(claim)).count();
+        if self.claims.iter().all(|(claim, users)| evicted_users(claim) == *users) { Ok(()) } else { self.check(node) }
     }
 }

@@ -221,13 +221,10 @@ impl Queue {
 
     /// Requeues the unschedulable Pods that an event may help.
     pub fn happened(&mut self, wakes: &Wakes, now: Instant, helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool) {
-        let is_rejected = |entry: &Entry| match entry.location {
-            Location::Parked(_) => true,
-            // After an error, no plugin has rejected the Pod, so no hint applies.
-            Location::Errored(_) => !entry.waiting.plugins.is_empty(),
-            _ => false,
-        };
-        let helped = self.matching(|entry| is_rejected(entry) && helps(&entry.waiting.plugins, &entry.waiting.pod));
+        let is_helped = |waiting: &QueuedPod| helps(&waiting.plugins, &waiting.pod);
+        let mut helped = self.matching(&self.parked, is_helped);
+        // After an error, no plugin has rejected the Pod, so no hint applies.
+        helped.extend(self.matching(&self.errored, |waiting| !waiting.plugins.is_empty() && is_helped(waiting)));
         for uid in helped {
             if let Some(mut entry) = self.take(&uid) {
                 entry.waiting.wakes.merge(wakes.clone());
@@ -238,9 +235,7 @@ impl Queue {
 
     /// Retries the matching parked Pods when their backoff ends, and not earlier.
     pub fn look_again(&mut self, now: Instant, applies: impl Fn(&PodInfo) -> bool) {
-        let matching =
-            self.matching(|entry| matches!(entry.location, Location::Parked(_)) && applies(&entry.waiting.pod));
-        for uid in matching {
+        for uid in self.matching(&self.parked, |waiting| applies(&waiting.pod)) {
             if let Some(entry) = self.take(&uid) {
                 let key = self.time_key(&entry.waiting, now);
                 self.insert(entry.waiting, Location::Errored(key));
@@ -248,8 +243,15 @@ impl Queue {
         }
     }
 
-    fn matching(&self, choose: impl Fn(&Entry) -> bool) -> Vec<String> {
-        self.entries.iter().filter(|(_, entry)| choose(entry)).map(|(uid, _)| uid.clone()).collect()
+    fn matching(&self, pods: &BTreeMap<TimeKey, String>, choose: impl Fn(&QueuedPod) -> bool) -> Vec<String> {
+        let is_chosen = |uid: &&String| self.entries.get(*uid).is_some_and(|entry| choose(&entry.waiting));
+        pods.values().filter(is_chosen).cloned().collect()
+    }
+
+    /// Frees the capacity that a burst of Pods has left.
+    pub(crate) fn shrink(&mut self) {
+        self.entries.shrink_to(2 * self.entries.len());
+        self.in_flight.shrink_to_fit();
     }
 
     /// Whether [`Queue::pop`] has a pod now.

@@ -1,107 +1,75 @@
-//! Required terms: counts the matching Pods per topology domain, once for the whole cluster.
+//! Required terms: rejects nodes by the number of matching Pods in their topology domains.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
-use crate::framework::{Check, Rejection, SchedulingInput};
-use crate::model::affinity::PodTerm;
+use super::{count_declaring, count_selected};
+use crate::framework::{Check, Rejection, SchedulingInput, Violation};
+use crate::model::affinity::{Effect, PodTerm};
 use crate::model::{NodeInfo, PodInfo};
+use crate::snapshot::{DomainCounts, Namespaces};
 
-/// A topology domain: a node label and its value.
-type Domain<'a> = (&'a str, &'a str);
+const AFFINITY: Violation = Violation::unresolvable("node(s) didn't match pod affinity rules");
+const ANTI_AFFINITY: Violation = Violation::preemptible("node(s) didn't match pod anti-affinity rules");
+const EXISTING_ANTI_AFFINITY: Violation =
+    Violation::preemptible("node(s) didn't satisfy existing pods anti-affinity rules");
 
 pub(super) struct AffinityCounts<'a> {
-    input: SchedulingInput<'a>,
-    /// Domains with Pods that match all of the Pod's affinity terms.
-    affinity: HashMap<Domain<'a>, i64>,
-    /// Domains with Pods that match one of its anti-affinity terms.
-    anti_affinity: HashMap<Domain<'a>, i64>,
-    /// Domains with Pods whose anti-affinity matches this Pod.
-    existing_anti_affinity: HashMap<Domain<'a>, i64>,
+    /// For each of the Pod's affinity terms, the Pods that match all of them.
+    affinity: Vec<Arc<DomainCounts>>,
+    /// Whether the Pod itself matches all of them.
+    selects_itself: bool,
+    /// For each of its anti-affinity terms, the Pods that match it.
+    anti_affinity: Vec<Arc<DomainCounts>>,
+    /// For each anti-affinity term that matches the Pod, the Pods that declare it.
+    existing_anti_affinity: Vec<Arc<DomainCounts>>,
+    namespaces: &'a Namespaces,
 }
 
 impl<'a> AffinityCounts<'a> {
     /// `None` if no required term applies.
-    pub(super) fn new(input: SchedulingInput<'a>) -> Option<Self> {
-        let own = &input.pod.pod_affinity;
-        let mut counts = Self {
-            input,
-            affinity: HashMap::new(),
-            anti_affinity: HashMap::new(),
-            existing_anti_affinity: HashMap::new(),
+    pub(super) fn new(SchedulingInput { pod, snapshot, .. }: SchedulingInput<'a>) -> Option<Self> {
+        let own = &pod.pod_affinity;
+        let near = |term: &PodTerm| count_selected(snapshot, &own.required, &term.topology_key);
+        let far = |term: &PodTerm| count_selected(snapshot, std::slice::from_ref(term), &term.topology_key);
+        let existing = snapshot.terms_selecting(pod).filter(|declared| declared.effect == Effect::Exclude);
+        let counts = Self {
+            affinity: own.required.iter().map(near).collect(),
+            selects_itself: own.required.iter().all(|term| term.matches(pod, snapshot)),
+            anti_affinity: own.required_anti.iter().map(far).collect(),
+            existing_anti_affinity: existing.map(|declared| count_declaring(snapshot, declared)).collect(),
+            namespaces: snapshot.namespaces(),
         };
-        let has_no_terms = own.required.is_empty() && own.required_anti.is_empty();
-        for node in input.snapshot.nodes() {
-            for other in node.pods() {
-                let existing_terms = &other.pod_affinity.required_anti;
-                add_to_domain(
-                    &mut counts.existing_anti_affinity,
-                    node,
-                    existing_terms.iter().filter(|term| term.matches(input.pod, input.snapshot)),
-                );
-                if has_no_terms {
-                    continue;
-                }
-                if counts.matches_all_terms(other) {
-                    add_to_domain(&mut counts.affinity, node, own.required.iter());
-                }
-                let matching = own.required_anti.iter().filter(|term| term.matches(other, input.snapshot));
-                add_to_domain(&mut counts.anti_affinity, node, matching);
-            }
-        }
-        (!has_no_terms || !counts.existing_anti_affinity.is_empty()).then_some(counts)
+        let all = [&counts.affinity, &counts.anti_affinity, &counts.existing_anti_affinity];
+        all.iter().any(|terms| !terms.is_empty()).then_some(counts)
     }
 
-    fn matches_all_terms(&self, other: &PodInfo) -> bool {
-        let terms = &self.input.pod.pod_affinity.required;
-        !terms.is_empty() && terms.iter().all(|term| term.matches(other, self.input.snapshot))
-    }
-
-    fn satisfies_affinity(&self, node: &NodeInfo) -> bool {
-        let terms = &self.input.pod.pod_affinity.required;
-        let mut satisfied = true;
-        for term in terms {
-            match term.domain(node) {
-                None => return false,
-                Some(domain) => satisfied &= self.affinity.contains_key(&(term.topology_key.as_str(), domain)),
-            }
-        }
+    fn evaluate(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Violation> {
+        let freed = |counts: &DomainCounts| counts.share_of(evicted, node, self.namespaces);
+        let is_occupied = |counts: &Arc<DomainCounts>| counts.at(node).is_some_and(|pods| pods > freed(counts));
         // The first Pod of a group with affinity to itself has nothing to match yet.
-        satisfied || (self.affinity.is_empty() && self.matches_all_terms(self.input.pod))
-    }
-}
-
-fn add_to_domain<'a>(
-    domains: &mut HashMap<Domain<'a>, i64>,
-    node: &'a NodeInfo,
-    terms: impl Iterator<Item = &'a PodTerm>,
-) {
-    for term in terms {
-        if let Some(domain) = term.domain(node) {
-            *domains.entry((term.topology_key.as_str(), domain)).or_default() += 1;
+        let starts_group = |counts: &Arc<DomainCounts>| counts.at(node).is_some() && counts.total() == freed(counts);
+        if !(self.affinity.iter().all(is_occupied) || self.selects_itself && self.affinity.iter().all(starts_group)) {
+            Err(AFFINITY)
+        } else if self.anti_affinity.iter().any(is_occupied) {
+            Err(ANTI_AFFINITY)
+        } else if self.existing_anti_affinity.iter().any(is_occupied) {
+            Err(EXISTING_ANTI_AFFINITY)
+        } else {
+            Ok(())
         }
     }
 }
 
 impl Check for AffinityCounts<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        let own = &self.input.pod.pod_affinity;
-        if !self.satisfies_affinity(node) {
-            return Err(Rejection::unresolvable("node(s) didn't match pod affinity rules"));
-        }
-        let anti_affinity = |term: &PodTerm| {
-            term.domain(node)
-                .is_some_and(|domain| self.anti_affinity.contains_key(&(term.topology_key.as_str(), domain)))
-        };
-        if own.required_anti.iter().any(anti_affinity) {
-            return Err(Rejection::preemptible("node(s) didn't match pod anti-affinity rules"));
-        }
-        if node
-            .labels()
-            .iter()
-            .any(|(key, value)| self.existing_anti_affinity.contains_key(&(key.as_str(), value.as_str())))
-        {
-            return Err(Rejection::preemptible("node(s) didn't satisfy existing pods anti-affinity rules"));
-        }
-        Ok(())
+        self.check_without(node, &[])
+    }
+
+    fn passes(&self, node: &NodeInfo) -> bool {
+        self.evaluate(node, &[]).is_ok()
+    }
+
+    fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+        Ok(self.evaluate(node, evicted)?)
     }
 }

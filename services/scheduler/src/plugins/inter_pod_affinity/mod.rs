@@ -3,11 +3,13 @@
 mod filter;
 mod score;
 
+use std::sync::Arc;
+
 use crate::framework::{Filter, Prepared, Rate, SchedulingInput, Score};
 use crate::hints::ClusterEvent;
-use crate::model::affinity::PodTerm;
+use crate::model::affinity::{DeclaredTerm, PodTerm};
 use crate::model::{NodeInfo, PodInfo};
-use crate::snapshot::Snapshot;
+use crate::snapshot::{DomainCounts, Namespaces, Partition, PodQuery, Snapshot};
 
 /// Places a Pod by inter-Pod affinity and anti-affinity.
 pub(crate) struct InterPodAffinity;
@@ -27,10 +29,10 @@ impl Filter for InterPodAffinity {
     /// Namespace labels are not available here, so a term with a namespace selector is assumed to match.
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
         let own = &pod.pod_affinity;
-        let unknown = Snapshot::default();
+        let unknown = Namespaces::new();
         let all =
-            |terms: &[PodTerm], other: &PodInfo| !terms.is_empty() && terms.iter().all(|t| t.matches(other, &unknown));
-        let any = |terms: &[PodTerm], other: &PodInfo| terms.iter().any(|term| term.matches(other, &unknown));
+            |terms: &[PodTerm], other: &PodInfo| !terms.is_empty() && terms.iter().all(|t| t.selects(other, &unknown));
+        let any = |terms: &[PodTerm], other: &PodInfo| terms.iter().any(|term| term.selects(other, &unknown));
         match event {
             ClusterEvent::PodBound(other) => all(&own.required, other),
             ClusterEvent::PodGone { pod: other, .. } => {
@@ -60,6 +62,16 @@ impl Score for InterPodAffinity {
     fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
         score::TopologyScores::new(input).map(|topology| Box::new(topology) as Box<dyn Rate>)
     }
+}
+
+/// The Pods that all of the terms select, by the value of the topology key.
+fn count_selected(snapshot: &Snapshot, terms: &[PodTerm], topology_key: &str) -> Arc<DomainCounts> {
+    snapshot.count(PodQuery::Selected(terms.to_vec()), Partition::by_label(topology_key))
+}
+
+/// The Pods that declare the term, by its topology domains.
+fn count_declaring(snapshot: &Snapshot, declared: &DeclaredTerm) -> Arc<DomainCounts> {
+    snapshot.count(PodQuery::Declaring(declared.clone()), Partition::by_label(&declared.term.topology_key))
 }
 
 #[cfg(test)]

@@ -1,55 +1,35 @@
 //! Preferred terms: scores each topology domain by the Pods in it.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
+use super::{count_declaring, count_selected};
 use crate::framework::{MAX_SCORE, Rate, SchedulingInput};
-use crate::model::affinity::PodTerm;
-use crate::model::{NodeInfo, PodInfo};
+use crate::model::NodeInfo;
+use crate::model::affinity::Effect;
+use crate::snapshot::DomainCounts;
 
-/// The weight of a running Pod's required affinity term for the Pods that it matches (`hardPodAffinityWeight`).
-const REQUIRED_WEIGHT: i64 = 1;
+/// The weight of each applicable term, and the Pods that it is added for.
+pub(super) struct TopologyScores(Vec<(i64, Arc<DomainCounts>)>);
 
-pub(super) struct TopologyScores<'a> {
-    domains: HashMap<&'a str, HashMap<&'a str, i64>>,
-}
-
-impl<'a> TopologyScores<'a> {
+impl TopologyScores {
     /// `None` if no term matches.
-    pub(super) fn new(input: SchedulingInput<'a>) -> Option<Self> {
-        let own = &input.pod.pod_affinity;
-        let mut topology = Self { domains: HashMap::new() };
-        for node in input.snapshot.nodes().iter().filter(|node| !node.labels().is_empty()) {
-            for other in node.pods() {
-                let theirs = &other.pod_affinity;
-                let mut count = |terms: &'a [(i64, PodTerm)], target: &PodInfo, sign: i64| {
-                    for (weight, term) in terms.iter().filter(|(_, term)| term.matches(target, input.snapshot)) {
-                        topology.add_to_domain(node, term, sign * weight);
-                    }
-                };
-                count(&own.preferred, other, 1);
-                count(&own.preferred_anti, other, -1);
-                count(&theirs.preferred, input.pod, 1);
-                count(&theirs.preferred_anti, input.pod, -1);
-                for term in theirs.required.iter().filter(|term| term.matches(input.pod, input.snapshot)) {
-                    topology.add_to_domain(node, term, REQUIRED_WEIGHT);
-                }
-            }
-        }
-        (!topology.domains.is_empty()).then_some(topology)
-    }
-
-    fn add_to_domain(&mut self, node: &'a NodeInfo, term: &'a PodTerm, weight: i64) {
-        if let Some(domain) = term.domain(node) {
-            *self.domains.entry(&term.topology_key).or_default().entry(domain).or_default() += weight;
-        }
+    pub(super) fn new(SchedulingInput { pod, snapshot, .. }: SchedulingInput<'_>) -> Option<Self> {
+        let own = pod
+            .pod_affinity
+            .preferences()
+            .map(|(weight, term)| (weight, count_selected(snapshot, std::slice::from_ref(term), &term.topology_key)));
+        let existing = snapshot.terms_selecting(pod).filter_map(|declared| match declared.effect {
+            Effect::Score(weight) => Some((weight, count_declaring(snapshot, declared))),
+            Effect::Exclude => None,
+        });
+        let terms: Vec<_> = own.chain(existing).filter(|(_, counts)| counts.total() > 0).collect();
+        (!terms.is_empty()).then_some(Self(terms))
     }
 }
 
-impl Rate for TopologyScores<'_> {
+impl Rate for TopologyScores {
     fn rate(&self, node: &NodeInfo) -> i64 {
-        let domain_score =
-            |(key, domains): (&&str, &HashMap<&str, i64>)| Some(*domains.get(node.label(key)?.as_str())?);
-        self.domains.iter().filter_map(domain_score).sum()
+        self.0.iter().map(|(weight, counts)| weight * counts.at(node).unwrap_or_default()).sum()
     }
 
     fn normalize(&self, _: &[&NodeInfo], scores: &mut [i64]) {

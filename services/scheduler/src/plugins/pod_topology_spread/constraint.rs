@@ -3,7 +3,9 @@
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use trireme_machinery::labels::{Operator, Requirement, Selector};
 
-use crate::model::{HOSTNAME, NodeInfo, PodInfo, selector, taints};
+use crate::model::affinity::NodeSelection;
+use crate::model::{HOSTNAME, NodeInfo, PodInfo, selector};
+use crate::snapshot::{Partition, PodQuery};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -84,10 +86,21 @@ impl Constraint {
         node.label(&self.topology_key).map(String::as_str)
     }
 
-    /// Whether the node is eligible, so that its Pods are counted.
-    pub(super) fn includes(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
-        (!self.honors_affinity || pod.node_affinity.allows(node))
-            && (!self.honors_taints || taints::first_untolerated(node.taints(), pod.tolerations()).is_none())
+    /// The Pods that it spreads. As in Kubernetes, an empty selector counts none.
+    pub(super) fn query(&self, pod: &PodInfo) -> PodQuery {
+        let selector = if self.selector.is_empty() { Selector::nothing() } else { self.selector.clone() };
+        PodQuery::Spread { namespace: pod.namespace().to_owned(), selector }
+    }
+
+    /// Its domains. A node is eligible if it has the topology keys of `required` and meets the inclusion policies.
+    pub(super) fn partition(&self, pod: &PodInfo, required: &[Self]) -> Partition {
+        Partition {
+            topology_key: self.topology_key.clone(),
+            per_node: false,
+            required_keys: required.iter().map(|constraint| constraint.topology_key.clone()).collect(),
+            selection: self.honors_affinity.then(|| NodeSelection::of(pod)),
+            tolerations: self.honors_taints.then(|| pod.tolerations().to_vec()),
+        }
     }
 
     pub(super) fn is_by_node(&self) -> bool {

@@ -1,58 +1,65 @@
-//! Hard constraints: counts the Pods per domain, and rejects nodes where one more would exceed the skew.
+//! Hard constraints: rejects the nodes in whose domain one more Pod would exceed the skew.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
 use super::constraint::Constraint;
-use super::count;
-use crate::framework::{Check, Rejection, SchedulingInput};
-use crate::model::NodeInfo;
+use crate::framework::{Check, Rejection, SchedulingInput, Violation};
+use crate::model::{NodeInfo, PodInfo};
+use crate::snapshot::{DomainCounts, Namespaces};
+
+const SKEWED: Violation = Violation::preemptible("node(s) didn't match pod topology spread constraints");
+const UNLABELLED: Violation =
+    Violation::unresolvable("node(s) didn't match pod topology spread constraints (missing required label)");
 
 pub(super) struct Skew<'a> {
-    constraints: Vec<(Constraint, Domains<'a>)>,
+    limits: Vec<Limit>,
+    namespaces: &'a Namespaces,
 }
 
-struct Domains<'a> {
-    pods: HashMap<&'a str, i64>,
+struct Limit {
+    counts: Arc<DomainCounts>,
+    /// The global minimum: the count of the emptiest eligible domain, or zero if there are too few domains.
     min_pods: i64,
-    /// Whether the Pod matches the constraint's own selector.
-    counts_itself: bool,
+    /// By how much a domain may exceed it before the Pod is added.
+    headroom: i64,
 }
 
 impl<'a> Skew<'a> {
-    pub(super) fn new(input: SchedulingInput<'a>, constraints: Vec<Constraint>) -> Self {
-        let mut pods: Vec<HashMap<&'a str, i64>> = vec![HashMap::new(); constraints.len()];
-        for node in input.snapshot.nodes() {
-            if !constraints.iter().all(|constraint| constraint.domain(node).is_some()) {
-                continue;
-            }
-            for (constraint, pods) in constraints.iter().zip(&mut pods) {
-                if let Some(domain) = constraint.domain(node).filter(|_| constraint.includes(input.pod, node)) {
-                    *pods.entry(domain).or_default() += count(node, input.pod.namespace(), constraint);
-                }
+    pub(super) fn new(input: SchedulingInput<'a>, constraints: &[Constraint]) -> Self {
+        let limit = |constraint: &Constraint| {
+            let counts =
+                input.snapshot.count(constraint.query(input.pod), constraint.partition(input.pod, constraints));
+            let few = counts.eligible_domains() < constraint.min_domains;
+            let min_pods = if few { 0 } else { counts.min().unwrap_or(i64::from(i32::MAX)) };
+            let counts_itself = constraint.selector.matches(input.pod.labels());
+            Limit { counts, min_pods, headroom: constraint.max_skew - i64::from(counts_itself) }
+        };
+        Self { limits: constraints.iter().map(limit).collect(), namespaces: input.snapshot.namespaces() }
+    }
+
+    fn evaluate(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Violation> {
+        for Limit { counts, min_pods, headroom } in &self.limits {
+            let freed = counts.share_of(evicted, node, self.namespaces);
+            let pods = counts.at(node).ok_or(UNLABELLED)? - freed;
+            let min_pods = if freed > 0 { pods.min(*min_pods) } else { *min_pods };
+            if pods - min_pods > *headroom {
+                return Err(SKEWED);
             }
         }
-        let with_domains = |(constraint, pods): (Constraint, HashMap<&'a str, i64>)| {
-            let few = pods.len() < constraint.min_domains;
-            let min_pods = if few { 0 } else { pods.values().copied().min().unwrap_or(i64::from(i32::MAX)) };
-            let counts_itself = constraint.selector.matches(input.pod.labels());
-            (constraint, Domains { pods, min_pods, counts_itself })
-        };
-        Self { constraints: constraints.into_iter().zip(pods).map(with_domains).collect() }
+        Ok(())
     }
 }
 
 impl Check for Skew<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        const REASON: &str = "node(s) didn't match pod topology spread constraints";
-        for (constraint, domains) in &self.constraints {
-            let Some(domain) = constraint.domain(node) else {
-                return Err(Rejection::unresolvable(format!("{REASON} (missing required label)")));
-            };
-            let pods = domains.pods.get(domain).copied().unwrap_or_default();
-            if pods + i64::from(domains.counts_itself) - domains.min_pods > constraint.max_skew {
-                return Err(Rejection::preemptible(REASON));
-            }
-        }
-        Ok(())
+        self.check_without(node, &[])
+    }
+
+    fn passes(&self, node: &NodeInfo) -> bool {
+        self.evaluate(node, &[]).is_ok()
+    }
+
+    fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+        Ok(self.evaluate(node, evicted)?)
     }
 }

@@ -24,7 +24,7 @@ impl Filter for PodTopologySpread {
         if constraints.is_empty() {
             Prepared::Skip
         } else {
-            Prepared::Check(Box::new(filter::Skew::new(input, constraints)))
+            Prepared::Check(Box::new(filter::Skew::new(input, &constraints)))
         }
     }
 
@@ -62,20 +62,9 @@ impl Score for PodTopologySpread {
         let (constraints, require_all_keys) =
             if Constraint::has_any(input.pod) { (own, true) } else { (Constraint::defaults(input.replicas), false) };
         (!constraints.is_empty()).then(|| {
-            Box::new(score::SpreadScores::new(input, constraints, require_all_keys, feasible)) as Box<dyn Rate>
+            Box::new(score::SpreadScores::new(input, &constraints, require_all_keys, feasible)) as Box<dyn Rate>
         })
     }
-}
-
-/// How many Pods on the node are in the namespace and match the selector, not counting terminating ones.
-fn count(node: &NodeInfo, namespace: &str, constraint: &Constraint) -> i64 {
-    if constraint.selector.is_empty() {
-        return 0;
-    }
-    let counts = |pod: &&std::sync::Arc<PodInfo>| {
-        !pod.is_terminating() && pod.namespace() == namespace && constraint.selector.matches(pod.labels())
-    };
-    node.pods().iter().filter(counts).count() as i64
 }
 
 #[cfg(test)]

@@ -1,88 +1,75 @@
 //! Soft constraints: the fewer pods a node's domains have, the better.
 
-use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use super::constraint::Constraint;
-use super::count;
 use crate::framework::{MAX_SCORE, Rate, SchedulingInput};
 use crate::model::NodeInfo;
+use crate::snapshot::{DomainCounts, Partition};
 
-pub(super) struct SpreadScores<'a> {
-    namespace: &'a str,
-    constraints: Vec<Weighted<'a>>,
-    ignored_nodes: HashSet<&'a str>,
+/// The raw score of a node that is left out.
+const IGNORED: i64 = i64::MIN;
+
+pub(super) struct SpreadScores {
+    constraints: Vec<Weighted>,
+    require_all_keys: bool,
 }
 
-struct Weighted<'a> {
-    constraint: Constraint,
-    /// The number of Pods per domain, if a domain can be more than one node.
-    pods: HashMap<&'a str, i64>,
+struct Weighted {
+    counts: Arc<DomainCounts>,
+    max_skew: i64,
     /// Keeps constraints over few domains from dominating the score.
     weight: f64,
 }
 
-impl<'a> SpreadScores<'a> {
+impl SpreadScores {
     /// With `require_all_keys`, nodes that lack one of the topology keys are left out.
     pub(super) fn new(
-        input: SchedulingInput<'a>,
-        constraints: Vec<Constraint>,
+        input: SchedulingInput<'_>,
+        constraints: &[Constraint],
         require_all_keys: bool,
-        feasible: &[&'a NodeInfo],
+        feasible: &[&NodeInfo],
     ) -> Self {
-        let complete = |node: &NodeInfo| !require_all_keys || constraints.iter().all(|c| c.domain(node).is_some());
-        let ignored_nodes: HashSet<&str> =
-            feasible.iter().filter(|node| !complete(node)).map(|node| node.name()).collect();
-        let scored: Vec<&&NodeInfo> = feasible.iter().filter(|node| complete(node)).collect();
-        let counted: Vec<&'a NodeInfo> =
-            input.snapshot.nodes().iter().map(AsRef::as_ref).filter(|node| complete(node)).collect();
-        let weighted = constraints
-            .iter()
-            .map(|constraint| {
-                // Nodes without the label form the domain with the empty name.
-                let domain = |node: &'a NodeInfo| constraint.domain(node).unwrap_or_default();
-                let mut pods: HashMap<&str, i64> = HashMap::new();
-                if !constraint.is_by_node() {
-                    pods.extend(scored.iter().map(|node| (domain(node), 0)));
-                    for node in counted.iter().filter(|node| constraint.includes(input.pod, node)) {
-                        if let Some(pods) = pods.get_mut(domain(node)) {
-                            *pods += count(node, input.pod.namespace(), constraint);
-                        }
-                    }
-                }
-                let domains = if constraint.is_by_node() { scored.len() } else { pods.len() };
-                Weighted { constraint: constraint.clone(), pods, weight: ((domains + 2) as f64).ln() }
-            })
-            .collect();
-        Self { namespace: input.pod.namespace(), constraints: weighted, ignored_nodes }
+        let required = if require_all_keys { constraints } else { &[] };
+        let count = |constraint: &Constraint| {
+            let partition = if constraint.is_by_node() {
+                Partition { topology_key: constraint.topology_key.clone(), per_node: true, ..Partition::default() }
+            } else {
+                constraint.partition(input.pod, required)
+            };
+            input.snapshot.count(constraint.query(input.pod), partition)
+        };
+        let counts: Vec<Arc<DomainCounts>> = constraints.iter().map(count).collect();
+        let is_scored = |node: &&NodeInfo| !require_all_keys || counts.iter().all(|counts| counts.at(node).is_some());
+        let weigh = |(constraint, counts): (&Constraint, &Arc<DomainCounts>)| {
+            let domains = counts.domains_of(feasible.iter().copied().filter(is_scored));
+            Weighted { counts: counts.clone(), max_skew: constraint.max_skew, weight: ((domains + 2) as f64).ln() }
+        };
+        Self { constraints: constraints.iter().zip(&counts).map(weigh).collect(), require_all_keys }
     }
 }
 
-impl Rate for SpreadScores<'_> {
+impl Rate for SpreadScores {
     fn rate(&self, node: &NodeInfo) -> i64 {
-        if self.ignored_nodes.contains(node.name()) {
-            return 0;
+        let mut cost = 0.0;
+        for Weighted { counts, max_skew, weight } in &self.constraints {
+            match counts.at(node) {
+                Some(pods) => cost += pods as f64 * weight + (max_skew - 1) as f64,
+                None if self.require_all_keys => return IGNORED,
+                None => {}
+            }
         }
-        let cost = |weighted: &Weighted<'_>| {
-            let domain = weighted.constraint.domain(node)?;
-            let pods = if weighted.constraint.is_by_node() {
-                count(node, self.namespace, &weighted.constraint)
-            } else {
-                weighted.pods.get(domain).copied().unwrap_or_default()
-            };
-            Some(pods as f64 * weighted.weight + (weighted.constraint.max_skew - 1) as f64)
-        };
-        self.constraints.iter().filter_map(cost).sum::<f64>().round() as i64
+        cost.round() as i64
     }
 
-    fn normalize(&self, nodes: &[&NodeInfo], scores: &mut [i64]) {
-        let scored = |node: &NodeInfo| !self.ignored_nodes.contains(node.name());
-        let counted = || nodes.iter().zip(scores.iter()).filter(|(node, _)| scored(node)).map(|(_, score)| *score);
+    fn normalize(&self, _: &[&NodeInfo], scores: &mut [i64]) {
+        let counted = || scores.iter().copied().filter(|score| *score != IGNORED);
         let (min, max) = (counted().min().unwrap_or_default(), counted().max().unwrap_or_default());
-        for (node, score) in nodes.iter().zip(scores.iter_mut()) {
-            *score = match (scored(node), max) {
-                (false, _) => 0,
-                (true, 0) => MAX_SCORE,
-                (true, max) => MAX_SCORE * (max + min - *score) / max,
+        for score in scores {
+            *score = match (*score, max) {
+                (IGNORED, _) => 0,
+                (_, 0) => MAX_SCORE,
+                (cost, max) => MAX_SCORE * (max + min - cost) / max,
             };
         }
     }
