@@ -12,7 +12,8 @@
 //! | apply (`Machine`) | the state; publishes views and revisions | committed entries |
 //! | `store-wal` (thread) | the log files: one frame and one fsync for all waiting writes | a queue |
 //! | proposer | pending commands, which it batches into one log entry | a bounded queue; "too many requests" when full |
-//! | read index | pending reads, which share one quorum round | a bounded queue |
+//! | forwarder | on a follower, pending commands, which it batches into one call to the leader | a bounded queue |
+//! | read index | pending reads, which share one quorum round or one call to the leader | a bounded queue |
 //! | lessor (actor) | lease deadlines, on the leader | a bounded mailbox, and views |
 //! | one per watch stream | its watches and their progress | its client's requests, views and revisions |
 //! | publisher (actor) | its position in the stream of revisions, and the head timer | revisions; it skips ahead when it lags |

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::error::{Error, Result};
 use crate::publish::Publisher;
-use crate::raft::{Node, PeerService, Settings};
+use crate::raft::{ForwardService, Node, PeerService, Settings};
 use crate::{api, bootstrap, metrics_task};
 
 /// Runs the store until the context is cancelled.
@@ -58,7 +58,8 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         tls,
     };
     let node = Node::start(settings, &context.tasks).await?;
-    let peer_routes = Routes::new(PeerService::server(node.clone()));
+    let peer_routes =
+        Routes::new(PeerService::server(node.clone())).add_service(ForwardService::server(node.clone())).prepare();
     for listener in peers {
         serve(&context, "peer-port", listener, peer_tls.clone(), peer_routes.clone());
     }

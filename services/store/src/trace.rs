@@ -10,7 +10,7 @@ use trireme_telemetry::{Kind, Parent, SpanExt as _, TraceParent};
 /// Returns a proposal's span and its traceparent. Both are empty if the caller's trace is not sampled.
 pub(crate) fn propose() -> (Span, Arc<str>) {
     if !trireme_telemetry::current().is_some_and(|caller| caller.sampled()) {
-        return (Span::none(), Arc::from(""));
+        return (Span::none(), Arc::default());
     }
     let span = trireme_telemetry::start("raft.propose", Parent::Current, &[]);
     let name = name_of(&span);
@@ -34,5 +34,5 @@ pub(crate) fn apply(parent: &str) -> Span {
 
 /// A span's traceparent; empty if it is not sampled.
 pub(crate) fn name_of(span: &Span) -> Arc<str> {
-    span.trace_parent().map_or_else(|| Arc::from(""), |p| p.to_string().into())
+    span.trace_parent().map_or_else(Arc::default, |p| p.to_string().into())
 }

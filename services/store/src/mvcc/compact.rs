@@ -57,10 +57,10 @@ impl State {
         let from = (key.clone(), i64::MIN, i64::MIN);
         let last_key = (key.clone(), last.main, last.sub);
         let end = if keep_last { Bound::Excluded(&last_key) } else { Bound::Included(&last_key) };
-        let obsolete = self.versions.range::<_, VersionKey>((Bound::Included(&from), end)).map(|(key, _)| key.clone());
+        let obsolete = self.history.range::<_, VersionKey>((Bound::Included(&from), end)).map(|(key, _)| key.clone());
         let obsolete: Vec<_> = obsolete.collect();
         for key in obsolete {
-            if let Some(version) = self.versions.remove(&key) {
+            if let Some(version) = self.history.remove(&key) {
                 self.size -= version.size();
             }
         }

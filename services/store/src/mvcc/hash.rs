@@ -29,7 +29,7 @@ impl State {
 
     /// All versions in key order, except compacted ones that [`State::trim`] has not dropped yet.
     pub(super) fn retained_versions(&self) -> impl Iterator<Item = &Arc<Version>> {
-        let mut versions = self.versions.values().peekable();
+        let mut versions = self.all_versions().peekable();
         std::iter::from_fn(move || {
             loop {
                 let version = versions.next()?;

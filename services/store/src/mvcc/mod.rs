@@ -3,11 +3,12 @@
 //! [`State`] consists of persistent maps, so clones are cheap and immutable. The apply task modifies its own copy and
 //! publishes clones for readers and snapshots. Applying is deterministic.
 //!
-//! Invariants: `live` holds exactly the latest versions that are not deletions; `versions` also holds every older one that
-//! is visible at or after `compacted`, and those that [`State::trim`] has not reached; `log` has an entry for every
-//! revision after `trimmed`.
+//! Invariants: `live` holds exactly the latest versions that are not deletions; `history` holds every other one that is
+//! visible at or after `compacted`, and those that [`State::trim`] has not reached; `log` has an entry for every revision
+//! after `trimmed`.
 mod compact;
 mod hash;
+mod history;
 mod read;
 mod snapshot;
 mod txn;
@@ -124,7 +125,7 @@ pub(crate) struct State {
     /// Raised alarms: member and kind.
     pub alarms: OrdSet<(u64, i32)>,
     live: OrdMap<Bytes, Arc<Version>>,
-    versions: OrdMap<VersionKey, Arc<Version>>,
+    history: OrdMap<VersionKey, Arc<Version>>,
     log: OrdMap<i64, Arc<[Change]>>,
     trimmed: i64,
     size: usize,
@@ -140,7 +141,7 @@ impl Default for State {
             leases: OrdMap::new(),
             alarms: OrdSet::new(),
             live: OrdMap::new(),
-            versions: OrdMap::new(),
+            history: OrdMap::new(),
             log: OrdMap::new(),
             trimmed: FIRST_REVISION,
             size: 0,
@@ -167,7 +168,7 @@ impl State {
 
     /// Number of stored versions.
     pub(crate) fn versions(&self) -> usize {
-        self.versions.len()
+        self.live.len() + self.history.len()
     }
 
     /// The changes of each revision from `revision` on, in order. Those below [`State::first_logged`] are gone.

@@ -8,7 +8,7 @@ use trireme_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use trireme_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use trireme_proto::mvccpb::KeyValue;
 
-use super::{State, Version, VersionKey};
+use super::{State, Version};
 use crate::error::{Error, Result};
 
 /// A key or key range, as specified by etcd's `key` and `range_end`.
@@ -56,7 +56,7 @@ impl Bounds {
         matches!(&self.end, End::Before(end) if *end <= self.key)
     }
 
-    fn as_range(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    pub(super) fn as_range(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let end = match &self.end {
             End::Single => Bound::Included(self.key.as_ref()),
             End::Before(end) => Bound::Excluded(end.as_ref()),
@@ -185,30 +185,5 @@ impl State {
         } else if !bounds.is_empty() {
             self.live.range::<_, [u8]>(bounds.as_range()).for_each(|(_, version)| take(version));
         }
-    }
-
-    /// Visits each key in the bounds as of a revision, in key order.
-    fn each_at(&self, bounds: &Bounds, at: i64, take: &mut impl FnMut(&Arc<Version>)) {
-        if bounds.is_empty() {
-            return;
-        }
-        let mut from = (bounds.key.clone(), i64::MIN, i64::MIN);
-        while let Some(((key, _, _), _)) = self.versions.range::<_, VersionKey>(&from..).next() {
-            if !bounds.contains(key) {
-                return;
-            }
-            let key = key.clone();
-            if let Some(version) = self.version_at(&key, at).filter(|v| !v.is_deletion()) {
-                take(version);
-            }
-            from = (key, i64::MAX, i64::MAX);
-        }
-    }
-
-    /// The last version of a key, deletions included, at a revision.
-    pub(super) fn version_at(&self, key: &Bytes, at: i64) -> Option<&Arc<Version>> {
-        let last = (key.clone(), at, i64::MAX);
-        let (found, version) = self.versions.get_prev(&last)?;
-        (found.0 == *key).then_some(version)
     }
 }

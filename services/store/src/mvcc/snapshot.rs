@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 use prost::Message;
 use sha2::{Digest, Sha256};
 use trireme_proto::raft::v1::{SnapshotAlarm, SnapshotHead, SnapshotLease, SnapshotMeta, SnapshotVersion};
@@ -120,16 +120,18 @@ impl<R: Read> SnapshotReader<R> {
 
     /// Reads and verifies the rest.
     pub(crate) fn read(mut self) -> Result<(State, SnapshotHead)> {
-        let mut versions = Vec::with_capacity(usize::try_from(self.head.versions).unwrap_or_default().min(1 << 20));
+        let mut versions: Vec<Arc<Version>> =
+            Vec::with_capacity(usize::try_from(self.head.versions).unwrap_or_default().min(1 << 20));
         for _ in 0..self.head.versions {
             let v: SnapshotVersion = self.frame()?;
+            let known = versions.last().map(|last| &last.key).filter(|key| **key == v.key).cloned();
             versions.push(Arc::new(Version {
-                key: Bytes::copy_from_slice(&v.key),
+                key: known.unwrap_or(v.key),
                 main: v.main,
                 sub: v.sub,
                 create_revision: v.create_revision,
                 version: v.version,
-                value: Bytes::copy_from_slice(&v.value),
+                value: v.value,
                 lease: v.lease,
                 cause: v.cause.map(Box::new),
             }));
@@ -224,10 +226,12 @@ impl State {
                 log.entry(version.main).or_default().push(Change { version: version.clone(), previous });
             }
             latest = Some(version.clone());
-            if live.last().is_some_and(|(key, _)| *key == version.key) {
-                live.pop();
+            if let Some((_, superseded)) = live.pop_if(|(key, _)| *key == version.key) {
+                state.history.insert(superseded.history_key(), superseded);
             }
-            if !version.is_deletion() {
+            if version.is_deletion() {
+                state.history.insert(version.history_key(), version.clone());
+            } else {
                 live.push((version.key.clone(), version.clone()));
             }
         }
@@ -247,7 +251,6 @@ impl State {
             })
             .collect();
         state.live = live.into_iter().collect();
-        state.versions = versions.into_iter().map(|v| ((v.key.clone(), v.main, v.sub), v)).collect::<OrdMap<_, _>>();
         state
     }
 }

@@ -164,8 +164,14 @@ proptest! {
             prop_assert_eq!(logged.last().copied().unwrap_or(state.revision), state.revision);
             prop_assert!(logged.windows(2).all(|w| w[0] + 1 == w[1]));
             prop_assert!(logged.first().is_none_or(|first| *first <= state.compacted.max(2)));
+            for (revision, changes) in state.changes_from(state.compacted.max(1) + 1) {
+                for Change { version, previous } in changes.iter() {
+                    let before = model[&(revision - 1)].get(std::str::from_utf8(&version.key).unwrap());
+                    prop_assert_eq!(previous.as_ref().map(|v| (v.main, v.version)), before.map(|v| (v.2, v.3)));
+                }
+            }
             prop_assert_eq!(state.hash(0).unwrap(), reload(&state).hash(0).unwrap());
-            let sizes = state.versions.values().map(|v| v.size()).sum::<usize>();
+            let sizes = state.all_versions().map(|v| v.size()).sum::<usize>();
             prop_assert_eq!(sizes, state.size());
             prop_assert_eq!(state.live.values().map(|v| v.size()).sum::<usize>(), state.live_size());
         }

@@ -324,8 +324,8 @@ impl WriteTxn<'_> {
             request.value.clone()
         };
         let lease = if request.ignore_lease { kept.map_or(0, |v| v.lease) } else { request.lease };
-        self.put(request.key.clone(), value, lease, request.cause.clone());
-        let prev_kv = before.filter(|_| request.prev_kv).map(|v| v.to_key_value());
+        let prev_kv = kept.filter(|_| request.prev_kv).map(|v| v.to_key_value());
+        self.put(&request.key, before, value, lease, request.cause.clone());
         PutResponse { header: header(self.revision()), prev_kv }
     }
 

@@ -27,18 +27,24 @@ impl<'a> WriteTxn<'a> {
         self.state.revision + i64::from(!self.changes.is_empty())
     }
 
-    pub(super) fn put(&mut self, key: Bytes, value: Bytes, lease: i64, cause: Option<Cause>) {
+    /// Replaces `before`, the latest version of the key. The value is stored without copying it.
+    pub(super) fn put(
+        &mut self,
+        key: &[u8],
+        before: Option<Arc<Version>>,
+        value: Bytes,
+        lease: i64,
+        cause: Option<Cause>,
+    ) {
         let main = self.state.revision + 1;
-        let before = self.state.live.get(&key).cloned();
         let (create_revision, version) = before.as_ref().map_or((main, 1), |v| (v.create_revision, v.version + 1));
-        // Copy the key and value, since the request's buffer may be much larger.
         let version = Arc::new(Version {
-            key: before.as_ref().map_or_else(|| Bytes::copy_from_slice(&key), |v| v.key.clone()),
+            key: before.as_ref().map_or_else(|| Bytes::copy_from_slice(key), |v| v.key.clone()),
             main,
             sub: self.changes.len() as i64,
             create_revision,
             version,
-            value: Bytes::copy_from_slice(&value),
+            value,
             lease,
             cause: cause.map(Box::new),
         });
@@ -50,9 +56,9 @@ impl<'a> WriteTxn<'a> {
             }
         }
         self.state.live_size += version.size();
-        self.state.live_size -= before.map_or(0, |v| v.size());
+        self.state.live_size -= before.as_ref().map_or(0, |v| v.size());
         self.state.live.insert(version.key.clone(), version.clone());
-        self.record(version);
+        self.record(version, before);
     }
 
     /// Deletes all keys in the bounds, and returns their count.
@@ -79,13 +85,21 @@ impl<'a> WriteTxn<'a> {
         self.state.detach(before.lease, &before.key);
         self.state.live_size -= before.size();
         self.state.live.remove(&before.key);
-        self.record(deletion);
+        self.state.history.insert(deletion.history_key(), deletion.clone());
+        self.record(deletion, Some(before.clone()));
     }
 
-    fn record(&mut self, version: Arc<Version>) {
-        let previous = self.state.version_at(&version.key, self.state.revision).filter(|v| !v.is_deletion()).cloned();
+    fn record(&mut self, version: Arc<Version>, replaced: Option<Arc<Version>>) {
+        if let Some(replaced) = &replaced {
+            self.state.history.insert(replaced.history_key(), replaced.clone());
+        }
+        let previous = if self.changes.is_empty() {
+            replaced
+        } else {
+            // The transaction may have changed this key before.
+            self.state.version_at(&version.key, self.state.revision).filter(|v| !v.is_deletion()).cloned()
+        };
         self.state.size += version.size();
-        self.state.versions.insert((version.key.clone(), version.main, version.sub), version.clone());
         self.changes.push(Change { version, previous });
     }
 

@@ -1,10 +1,13 @@
 //! Applies one command to the state.
 use std::sync::Arc;
 
+use bytes::Bytes;
 use imbl::OrdSet;
+use prost::Message as _;
 use trireme_proto::etcdserverpb::alarm_request::AlarmAction;
+use trireme_proto::etcdserverpb::request_op::Request;
 use trireme_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, LeaseGrantRequest, LeaseGrantResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, LeaseGrantRequest, LeaseGrantResponse, PutRequest, TxnRequest,
 };
 use trireme_proto::raft::v1 as pb;
 use trireme_proto::raft::v1::command::Op;
@@ -14,6 +17,33 @@ use crate::error::{Error, Result};
 use crate::mvcc::{self, Change, Lease, State};
 
 type Changes = Option<Arc<[Change]>>;
+
+/// Decodes a command. A value that makes up most of it shares its allocation, so that the log and the state need one copy.
+/// Smaller values are copied, since they would keep the rest alive after the log is purged.
+pub(super) fn decode(encoded: &Bytes) -> Result<pb::Command, prost::DecodeError> {
+    let mut command = pb::Command::decode(encoded.clone())?;
+    let mut copy_if_small = |put: &mut PutRequest| {
+        if put.value.len() < encoded.len() / 4 * 3 {
+            put.value = Bytes::copy_from_slice(&put.value);
+        }
+    };
+    match &mut command.op {
+        Some(Op::Put(put)) => copy_if_small(put),
+        Some(Op::Txn(txn)) => for_each_put(txn, &mut copy_if_small),
+        _ => {}
+    }
+    Ok(command)
+}
+
+fn for_each_put(txn: &mut TxnRequest, visit: &mut impl FnMut(&mut PutRequest)) {
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match &mut op.request {
+            Some(Request::RequestPut(put)) => visit(put),
+            Some(Request::RequestTxn(nested)) => for_each_put(nested, visit),
+            _ => {}
+        }
+    }
+}
 
 /// Applies the command at `index`. An error changes nothing, and is the same on every member.
 pub(super) fn execute(state: &mut State, command: pb::Command, index: u64) -> Result<(pb::Reply, Changes)> {
@@ -92,4 +122,25 @@ fn set_alarm(state: &mut State, request: &AlarmRequest) -> AlarmResponse {
     };
     let alarms = shown.then_some(AlarmMember { member_id: alarm.0, alarm: alarm.1 });
     AlarmResponse { header: None, alarms: alarms.into_iter().collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_proto::etcdserverpb::RequestOp;
+
+    use super::*;
+
+    #[test]
+    fn only_a_large_value_shares_the_memory_of_its_command() {
+        let put = |key: &'static str, size| {
+            let put = PutRequest { key: key.into(), value: vec![1; size].into(), ..Default::default() };
+            RequestOp { request: Some(Request::RequestPut(put)) }
+        };
+        let txn = TxnRequest { success: vec![put("large", 1000), put("small", 10)], ..Default::default() };
+        let encoded = Bytes::from(pb::Command { op: Some(Op::Txn(txn)) }.encode_to_vec());
+        let mut state = State::default();
+        execute(&mut state, decode(&encoded).unwrap(), 1).unwrap();
+        let shares = |key: &[u8]| encoded.as_ptr_range().contains(&state.get(key).unwrap().value.as_ptr());
+        assert!(shares(b"large") && !shares(b"small"));
+    }
 }

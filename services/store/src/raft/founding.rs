@@ -27,12 +27,12 @@ impl Node {
 
     /// Logs leader changes.
     pub(super) async fn log_leader_changes(self) {
-        let mut metrics = self.raft().metrics();
+        let mut metrics = self.raft().server_metrics();
         let mut known = (None, 0);
         loop {
-            let Ok(now) = metrics.wait_for(|m| (m.current_leader, m.current_term) != known).await.map(|m| {
+            let Ok(now) = metrics.wait_for(|m| (m.current_leader, m.vote.leader_id.term) != known).await.map(|m| {
                 let name = |id: u64| m.membership_config.membership().get_node(&id).map(|node| node.name.clone());
-                (m.current_leader, m.current_term, m.current_leader.and_then(name))
+                (m.current_leader, m.vote.leader_id.term, m.current_leader.and_then(name))
             }) else {
                 return;
             };

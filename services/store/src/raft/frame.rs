@@ -1,7 +1,7 @@
 //! The bytes of the log: files and the frames in them.
 //!
 //! ```text
-//! file   = magic(12) format(u32) number(u64) crc(u32)  frame*
+//! file   = magic(12) format(u32) number(u64) crc(u32)  frame* zero*
 //! frame  = magic(u32) length(u32) crc(u32) head-crc(u32)  LogFrame
 //! ```
 use prost::Message;
@@ -60,6 +60,11 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Option<(pb::LogFrame, usize)> {
     pb::LogFrame::decode(payload).ok().map(|frame| (frame, end))
 }
 
+/// The bytes up to the last one that is not zero.
+pub(super) fn without_padding(bytes: &[u8]) -> &[u8] {
+    &bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]
+}
+
 /// Whether the invalid frame at `at` could be a torn write: it is truncated, or one of its sectors was never written
 /// and reads as zeros.
 pub(super) fn is_cut_off(bytes: &[u8], at: usize) -> bool {
@@ -67,7 +72,7 @@ pub(super) fn is_cut_off(bytes: &[u8], at: usize) -> bool {
     let number = |at: usize| rest.get(at..at + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);
     let head_is_sound = number(0) == Some(FRAME_MAGIC) && number(12) == rest.get(..12).map(crc32fast::hash);
     let length = number(4).filter(|_| head_is_sound).map(|length| FRAME_HEAD + length as usize);
-    let end = at + length.unwrap_or(FRAME_HEAD.max(rest.len()));
+    let end = at + length.unwrap_or(FRAME_HEAD.max(without_padding(rest).len()));
     end > bytes.len() || {
         let first = (at / SECTOR + 1) * SECTOR;
         let starts = std::iter::once(at).chain((first..end).step_by(SECTOR));

@@ -26,11 +26,11 @@ use crate::error::{Error, Result};
 const READ_BYTES: usize = 512 << 10;
 
 enum Write {
-    Append(Vec<pb::Entry>, LogFlushed<TypeConfig>),
+    /// With the commit index, which is only a hint for the next startup and so needs no write of its own.
+    Append(Vec<pb::Entry>, Option<pb::LogId>, LogFlushed<TypeConfig>),
     Vote(pb::Vote, oneshot::Sender<Result<()>>),
     Truncate(pb::LogId, oneshot::Sender<Result<()>>),
     Purge(pb::LogId, oneshot::Sender<Result<()>>),
-    Committed(pb::LogId),
 }
 
 /// A handle to the log.
@@ -81,8 +81,9 @@ impl Log {
     /// The size in bytes and the number of the entries after `index`.
     pub(crate) fn size_after(&self, index: u64) -> (usize, usize) {
         let contents = self.contents.lock();
-        let after = contents.entries.iter().rev().take_while(|e| e.log_id.index > index);
-        after.fold((0, 0), |(bytes, count), entry| (bytes + entry_size(entry), count + 1))
+        // Most entries are usually after it, so the others are subtracted.
+        let others = contents.entries.iter().take_while(|e| e.log_id.index <= index);
+        others.fold((self.bytes(), contents.entries.len()), |(bytes, count), e| (bytes - entry_size(e), count - 1))
     }
 
     /// The last index that can be purged while retaining the latest entries, up to `bytes` and `count`.
@@ -119,11 +120,10 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
         let (mut frame, mut flushed, mut done) = (pb::LogFrame::default(), Vec::new(), Vec::new());
         let mut next = Some(first);
         let mut result = Ok(());
-        let mut only_committed = true;
         while let Some(write) = next {
-            only_committed &= matches!(write, Write::Committed(_));
             match write {
-                Write::Append(entries, callback) => {
+                Write::Append(entries, committed, callback) => {
+                    frame.committed = committed.or(frame.committed);
                     frame.entries.extend(entries);
                     flushed.push(callback);
                 }
@@ -131,7 +131,6 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
                     frame.vote = Some(vote);
                     done.push(sender);
                 }
-                Write::Committed(id) => frame.committed = Some(id),
                 Write::Purge(id, sender) => {
                     frame.purged = Some(id);
                     done.push(sender);
@@ -139,7 +138,7 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
                 Write::Truncate(id, sender) => {
                     // In a frame a truncation comes before the entries.
                     if !frame.entries.is_empty() {
-                        result = result.and_then(|()| wal.write(&mut std::mem::take(&mut frame)));
+                        result = result.and_then(|()| wal.write(&std::mem::take(&mut frame)));
                     }
                     frame.truncate = Some(id);
                     done.push(sender);
@@ -147,13 +146,8 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
             }
             next = queue.try_recv().ok();
         }
-        // The commit index is only a hint for the next startup, so it is written with the next real write.
-        if only_committed {
-            wal.record_committed(frame.committed);
-            continue;
-        }
         let started = Instant::now();
-        result = result.and_then(|()| wal.write(&mut frame));
+        result = result.and_then(|()| wal.write(&frame));
         metrics::histogram!("etcd_disk_wal_fsync_duration_seconds").record(started.elapsed().as_secs_f64());
         for callback in flushed {
             callback.log_io_completed(result.clone().map_err(std::io::Error::other));
@@ -225,9 +219,6 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        if let Some(id) = committed {
-            self.send(Write::Committed(log_id_to_proto(&id))).map_err(failed)?;
-        }
         self.contents.lock().committed = committed;
         Ok(())
     }
@@ -242,15 +233,16 @@ impl RaftLogStorage<TypeConfig> for Log {
         I::IntoIter: Send,
     {
         let mut encoded = Vec::new();
-        {
+        let committed = {
             let mut contents = self.contents.lock();
             for entry in entries {
                 encoded.push(entry_to_proto(&entry));
                 self.bytes.fetch_add(entry_size(&entry), Ordering::Relaxed);
                 contents.entries.push_back(entry);
             }
-        }
-        self.send(Write::Append(encoded, callback)).map_err(failed)
+            contents.committed.as_ref().map(log_id_to_proto)
+        };
+        self.send(Write::Append(encoded, committed, callback)).map_err(failed)
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
-use prost::Message;
 use tokio::sync::{broadcast, watch};
 use trireme_proto::raft::v1 as pb;
 use trireme_telemetry::SpanExt as _;
@@ -107,8 +106,7 @@ impl Machine {
     }
 
     fn apply_one(&mut self, index: u64, proposal: &Proposal) -> Result<pb::Reply> {
-        let command = pb::Command::decode(proposal.command.clone());
-        let command = command.map_err(Error::decode(format!("entry {index}")))?;
+        let command = execute::decode(&proposal.command).map_err(|e| Error::decode(format!("entry {index}"))(e))?;
         let span =
             if index > self.traced_until { crate::trace::apply(&proposal.traceparent) } else { tracing::Span::none() };
         let (reply, changes) = span.in_scope(|| execute::execute(&mut self.state, command, index))?;

@@ -1,7 +1,9 @@
 //! Consensus. [`Node`] proposes commands, provides read indexes and exposes the state. No openraft type leaves this module.
 mod admission;
+mod batching;
 mod discovery;
 mod execute;
+mod forwarder;
 mod founding;
 mod frame;
 mod handover;
@@ -36,11 +38,13 @@ use openraft::{Config, ServerState, SnapshotPolicy};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
+use tonic::transport::Channel;
 use trireme_proto::raft::v1 as pb;
 use trireme_service::actor::Address;
 use trireme_service::tasks::{OnPanic, Tasks};
 
 pub(crate) use discovery::discover;
+pub(crate) use forwarder::ForwardService;
 pub(crate) use machine::{Applied, Outlet, View};
 pub(crate) use membership::{MemberChange, Roster};
 pub(crate) use peer::PeerService;
@@ -55,7 +59,6 @@ use admission::Admission;
 use log::Log;
 use machine::Machine;
 use network::{Client, Peers};
-use proposer::Pending;
 use types::Raft;
 
 /// The request timeout (etcd's default).
@@ -100,8 +103,11 @@ struct Inner {
     log: Log,
     outlet: Outlet,
     peers: Peers,
-    proposals: mpsc::Sender<Pending>,
+    proposals: batching::Queue,
+    forwarded: batching::Queue,
     reads: mpsc::Sender<reads::Waiting>,
+    follower_reads: mpsc::Sender<reads::Waiting>,
+    proposal_seconds: metrics::Histogram,
     /// Set at startup; the lessor needs the node.
     lessor: OnceLock<Address<Lessor>>,
     admission: parking_lot::Mutex<Admission>,
@@ -161,7 +167,9 @@ impl Node {
         if damaged {
             raft.trigger().snapshot().await.map_err(Error::raft("failed to replace the damaged snapshot"))?;
         }
-        let (proposals, proposed) = mpsc::channel(proposer::QUEUE);
+        let (proposals, proposed) = batching::queue();
+        let (forwarded, to_forward) = batching::queue();
+        let (follower_reads, follower_read) = mpsc::channel(reads::QUEUE);
         let (reads, read) = mpsc::channel(reads::QUEUE);
         let node = Self(Arc::new(Inner {
             settings,
@@ -170,7 +178,10 @@ impl Node {
             outlet,
             peers,
             proposals,
+            forwarded,
             reads,
+            follower_reads,
+            proposal_seconds: metrics::histogram!("trireme_store_proposal_seconds"),
             lessor: OnceLock::new(),
             admission: admission.into(),
             receiving: tokio::sync::Mutex::default(),
@@ -180,11 +191,12 @@ impl Node {
         }));
         node.0.lessor.get_or_init(|| Lessor::start(node.clone()));
         tasks.spawn_until_shutdown("proposer", OnPanic::Shutdown, proposer::run(node.raft().clone(), proposed));
-        tasks.spawn_until_shutdown(
-            "read-index",
-            OnPanic::Shutdown,
-            reads::run(node.raft().clone(), last_at_start, read),
-        );
+        tasks.spawn_until_shutdown("forwarder", OnPanic::Shutdown, node.clone().forward_writes(to_forward));
+        let (raft, follower) = (node.raft().clone(), node.clone());
+        let rounds = reads::run(read, move || reads::confirm_leadership(raft.clone(), last_at_start));
+        tasks.spawn_until_shutdown("read-index", OnPanic::Shutdown, rounds);
+        let rounds = reads::run(follower_read, move || follower.clone().request_read_index());
+        tasks.spawn_until_shutdown("follower-read-index", OnPanic::Shutdown, rounds);
         tasks.spawn_until_shutdown("admission", OnPanic::Shutdown, node.clone().admit());
         tasks.spawn_until_shutdown("membership", OnPanic::Shutdown, node.clone().maintain_membership());
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().keep_log_short());
@@ -302,7 +314,7 @@ impl Node {
         deadline: Instant,
         response: impl Future<Output = Result<T, Status>>,
     ) -> Result<Result<T, Status>> {
-        let mut metrics = self.raft().metrics();
+        let mut metrics = self.raft().server_metrics();
         let replaced = async {
             let _ = metrics.wait_for(|m| m.current_leader != Some(leader)).await;
             // A leader that transferred leadership still responds.
@@ -317,17 +329,20 @@ impl Node {
     }
 
     fn client(&self, id: u64) -> Option<Client> {
-        let member = self.roster().members.remove(&id)?;
-        self.0.peers.client(id, &member).ok()
+        self.channel(id).map(network::client)
+    }
+
+    fn channel(&self, id: u64) -> Option<Channel> {
+        let membership = self.raft().metrics().borrow().membership_config.clone();
+        self.0.peers.channel(id, membership.membership().get_node(&id)?).ok()
     }
 
     /// Waits until Raft stops, and returns the reason.
     pub(crate) async fn wait_stopped(&self) -> String {
-        let mut metrics = self.raft().metrics();
-        match metrics.wait_for(|m| m.running_state.is_err()).await {
-            Ok(m) => m.running_state.as_ref().err().map(ToString::to_string).unwrap_or_default(),
-            Err(_) => "raft has stopped".to_owned(),
-        }
+        // This channel closes with Raft. The one with the reason changes at every write, and would wake the caller.
+        let _ = self.raft().server_metrics().wait_for(|_| false).await;
+        let state = self.raft().metrics().borrow().running_state.clone();
+        state.err().map_or_else(|| "raft has stopped".to_owned(), |error| error.to_string())
     }
 }
 

@@ -39,6 +39,24 @@ const SNAPSHOT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120
 
 pub(super) type Client = PeerClient<Channel>;
 
+pub(super) fn client(channel: Channel) -> Client {
+    PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+}
+
+/// Whether a call failed before it was sent, because no connection was established.
+pub(super) fn was_not_sent(status: &Status) -> bool {
+    let mut source = std::error::Error::source(status);
+    while let Some(error) = source {
+        if let Some(io) = error.downcast_ref::<std::io::Error>()
+            && io.kind() == std::io::ErrorKind::ConnectionRefused
+        {
+            return true;
+        }
+        source = error.source();
+    }
+    false
+}
+
 /// One connection to each other member, opened on demand and reopened when lost. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Peers {
@@ -90,19 +108,20 @@ impl Peers {
 
     /// A client for a member.
     pub(super) fn client(&self, id: u64, member: &Member) -> Result<Client> {
+        self.channel(id, member).map(client)
+    }
+
+    /// The connection to a member.
+    pub(super) fn channel(&self, id: u64, member: &Member) -> Result<Channel> {
         let url = member.peer_urls.first().ok_or(Error::MemberBadUrls)?;
         let mut channels = self.channels.lock();
-        let known = channels.get(&id).filter(|(known, _)| known == url);
-        let channel = match known {
-            Some((_, channel)) => channel.clone(),
-            None => {
-                let channel = trireme_service::tls::channel(url, self.tls.clone(), None);
-                let channel = channel.map_err(|e| Error::Config(e.to_string()))?;
-                channels.insert(id, (url.clone(), channel.clone()));
-                channel
-            }
-        };
-        Ok(PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
+        if let Some((_, channel)) = channels.get(&id).filter(|(known, _)| known == url) {
+            return Ok(channel.clone());
+        }
+        let channel = trireme_service::tls::channel(url, self.tls.clone(), None);
+        let channel = channel.map_err(|e| Error::Config(e.to_string()))?;
+        channels.insert(id, (url.clone(), channel.clone()));
+        Ok(channel)
     }
 }
 

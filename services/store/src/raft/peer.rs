@@ -2,7 +2,6 @@
 use std::sync::atomic::Ordering;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
-use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_proto::raft::v1 as pb;
 use trireme_proto::raft::v1::append_entries_response::Outcome;
@@ -117,14 +116,7 @@ impl Peer for PeerService {
         let message = request.into_inner();
         self.check(message.cluster_id)?;
         let proposal = proposal_from_proto(message.proposal.unwrap_or_default());
-        // An error before the commit is a gRPC status; an error from applying the command is part of the reply.
-        let committed = self.node.propose_here(proposal).await?;
-        let reply = committed.outcome.unwrap_or_else(|e| pb::Reply { error: e.number(), ..Default::default() });
-        Ok(Response::new(pb::ProposeResponse {
-            log_index: committed.index,
-            term: committed.term,
-            reply: reply.encode_to_vec().into(),
-        }))
+        Ok(Response::new(self.node.leader_queue()?.submit(proposal).await?.into()))
     }
 
     async fn read_index(

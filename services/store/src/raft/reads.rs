@@ -1,5 +1,6 @@
-//! Read indexes. One quorum round serves all reads that were waiting when it began. A later read waits for the next round,
-//! since the current one may predate a write that it must see.
+//! Read indexes. One round serves all reads that were waiting when it began: on the leader a quorum's confirmation, and on
+//! a follower a call to the leader. A later read waits for the next round, since the current one may predate a write that it
+//! must see.
 use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, RaftError};
@@ -15,26 +16,39 @@ use crate::error::{Error, Result};
 pub(super) const QUEUE: usize = 16384;
 /// How long a round is retried while the members do not respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a follower waits for the leader's read index.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reply channel for a read index and the leader's term.
 pub(super) type Waiting = oneshot::Sender<Result<(u64, u64)>>;
 
-/// Runs until the queue is closed. Only a leader's rounds succeed.
-///
-/// No read index is lower than `last_at_start`, the end of the log when it was opened. A restarted leader resumes its term
-/// with the commit index on disk, which lags behind acknowledged writes. Log IDs order by term first, so the bound has no
-/// effect in later terms.
-pub(super) async fn run(raft: Raft, last_at_start: Option<LogId>, mut queue: mpsc::Receiver<Waiting>) {
+/// Runs rounds until the queue is closed.
+pub(super) async fn run<F>(mut queue: mpsc::Receiver<Waiting>, round: impl Fn() -> F)
+where
+    F: Future<Output = Result<(u64, u64)>>,
+{
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, QUEUE).await > 0 {
-        let result = round(&raft, last_at_start).await;
+        let result = round().await;
         for reader in waiting.drain(..) {
             let _ = reader.send(result.clone());
         }
     }
 }
 
-async fn round(raft: &Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
+/// Waits for the result of the next round.
+async fn join(queue: &mpsc::Sender<Waiting>) -> Result<(u64, u64)> {
+    let (done, found) = oneshot::channel();
+    queue.try_send(done).map_err(|_| Error::TooManyRequests)?;
+    found.await.map_err(|_| Error::Stopped)?
+}
+
+/// The leader's round.
+///
+/// No read index is lower than `floor`, the end of the log when it was opened. A restarted leader resumes its term with the
+/// commit index on disk, which lags behind acknowledged writes. Log IDs order by term first, so the bound has no effect in
+/// later terms.
+pub(super) async fn confirm_leadership(raft: Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match raft.get_read_log_id().await {
@@ -56,13 +70,10 @@ impl Node {
     pub(crate) async fn read_index(&self) -> Result<(u64, u64)> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let leader = self.leader(deadline).await?;
-            let found = if leader == self.id() {
-                tokio::time::timeout_at(deadline, self.read_index_local()).await.map_err(|_| Error::TimedOut)?
-            } else {
-                self.read_index_at(leader, deadline).await
-            };
-            match found {
+            let leads = self.leader(deadline).await? == self.id();
+            let round =
+                async { if leads { self.read_index_local().await } else { join(&self.0.follower_reads).await } };
+            match tokio::time::timeout_at(deadline, round).await.map_err(|_| Error::TimedOut)? {
                 Ok((index, term)) => {
                     self.applied(index, deadline).await?;
                     return Ok((index, term));
@@ -79,21 +90,24 @@ impl Node {
         if self.is_transferring_leadership() {
             return Err(Error::NotLeader);
         }
-        let (done, found) = oneshot::channel();
-        self.0.reads.try_send(done).map_err(|_| Error::TooManyRequests)?;
-        found.await.map_err(|_| Error::Stopped)?
+        join(&self.0.reads).await
     }
 
-    async fn read_index_at(&self, leader: u64, deadline: Instant) -> Result<(u64, u64)> {
+    /// A follower's round.
+    pub(super) async fn request_read_index(self) -> Result<(u64, u64)> {
+        let leader = self.cluster_status().leader.ok_or(Error::NoLeader)?;
         let mut client = self.client(leader).ok_or(Error::NoLeader)?;
         let call = client.read_index(pb::ReadIndexRequest { cluster_id: self.cluster_id() });
-        let response = self.await_response(leader, deadline.min(Instant::now() + Duration::from_secs(2)), call).await?;
+        let response = self.await_response(leader, Instant::now() + LEADER_TIMEOUT, call).await?;
         let response = response.map_err(|_| Error::NotLeader)?.into_inner();
         Ok((response.log_index, response.term))
     }
 
     /// Waits until this member has applied an entry.
     pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<()> {
+        if self.0.outlet.views.borrow().applied >= index {
+            return Ok(());
+        }
         let mut views = self.0.outlet.views.clone();
         let reached = views.wait_for(|view| view.applied >= index);
         let reached = tokio::time::timeout_at(deadline, reached).await.map_err(|_| Error::TimedOut)?;

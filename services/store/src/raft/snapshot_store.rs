@@ -135,7 +135,8 @@ impl SnapshotStore {
         let started = std::time::Instant::now();
         let scratch = self.scratch();
         let file = create_own(&scratch)?;
-        let bytes = write_snapshot(state, meta_to_proto(meta), self.cluster_id, BufWriter::new(&file))?;
+        let bytes =
+            write_snapshot(state, meta_to_proto(meta), self.cluster_id, BufWriter::with_capacity(1 << 18, &file))?;
         file.sync_all()?;
         let path = self.keep(&scratch, meta.last_log_id)?;
         metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds").record(started.elapsed().as_secs_f64());

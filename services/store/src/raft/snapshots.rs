@@ -10,8 +10,7 @@ const RETAINED_BYTES: usize = 1 << 20;
 const RETAINED_ENTRIES: usize = 1000;
 
 impl Node {
-    /// Triggers a snapshot when the log since the last one outgrows the state, and purges entries that a snapshot
-    /// covers.
+    /// Triggers snapshots, and purges entries that a snapshot covers.
     pub(super) async fn keep_log_short(self) {
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
         let Inner { log, raft, settings, .. } = &*self.0;
@@ -23,7 +22,7 @@ impl Node {
                 (m.snapshot.map_or(0, |id| id.index), m.purged.map_or(0, |id| id.index))
             };
             let (bytes, entries) = log.size_after(saved);
-            if bytes > SNAPSHOT_BYTES.max(self.view().state.size()) || entries > settings.snapshot_entries {
+            if is_due(bytes, entries > settings.snapshot_entries, self.view().state.size()) {
                 if let Err(error) = raft.trigger().snapshot().await {
                     tracing::warn!(%error, "failed to create a snapshot");
                 }
@@ -34,5 +33,23 @@ impl Node {
                 tracing::warn!(%error, "failed to truncate the log");
             }
         }
+    }
+}
+
+/// Whether the log since the last snapshot justifies a new one. A snapshot writes the whole state, so it is never due
+/// before the log has half of that size, which keeps the work proportional to the writes.
+fn is_due(log_bytes: usize, has_many_entries: bool, state_bytes: usize) -> bool {
+    log_bytes > if has_many_entries { state_bytes / 2 } else { state_bytes.max(SNAPSHOT_BYTES) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_small_entries_do_not_rewrite_a_large_state() {
+        assert!(!is_due(20 << 20, true, 1 << 30));
+        assert!(is_due(600 << 20, true, 1 << 30) && !is_due(600 << 20, false, 1 << 30));
+        assert!(is_due(1000, true, 1000) && !is_due(SNAPSHOT_BYTES, false, 1000));
     }
 }

@@ -128,8 +128,10 @@ pub(crate) fn proposal_to_proto(proposal: &Proposal) -> pb::Proposal {
     pb::Proposal { traceparent: proposal.traceparent.to_string(), command: proposal.command.clone() }
 }
 
-pub(crate) fn proposal_from_proto(proposal: pb::Proposal) -> Proposal {
-    Proposal { traceparent: proposal.traceparent.into(), command: proposal.command }
+/// Copies the command, which would otherwise keep a whole network buffer alive.
+pub(crate) fn proposal_from_proto(pb::Proposal { traceparent, command }: pb::Proposal) -> Proposal {
+    let traceparent = if traceparent.is_empty() { Arc::default() } else { traceparent.into() };
+    Proposal { traceparent, command: Bytes::copy_from_slice(&command) }
 }
 
 pub(crate) fn entry_to_proto(entry: &Entry) -> pb::Entry {

@@ -19,8 +19,8 @@ use trireme_proto::raft::v1 as pb;
 pub(crate) use rules::{MemberChange, Roster};
 
 use super::discovery::Probe;
+use super::network::was_not_sent;
 use super::types::{Member, StoredMembership, stored_membership_from_proto};
-use super::writes::was_not_sent;
 use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 

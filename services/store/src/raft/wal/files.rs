@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use trireme_proto::raft::v1 as pb;
 
-use super::super::frame::{FILE_HEAD, decode_frame, encode_frame, file_head, is_cut_off};
+use super::super::frame::{FILE_HEAD, decode_frame, encode_frame, file_head, is_cut_off, without_padding};
 use super::super::types::LogId;
 use super::contents::Contents;
 use crate::data_dir::create_own;
@@ -62,7 +62,7 @@ fn has_sound(bytes: &[u8], from: usize) -> bool {
     (from..bytes.len()).any(|at| decode_frame(&bytes[at..]).is_some())
 }
 
-/// Reads a file into `contents`. A torn write or an orphaned purge at the end of the last file is removed.
+/// Reads a file into `contents`. Padding, a torn write or an orphaned purge at the end of the last file is removed.
 pub(super) fn read_file(
     path: &Path,
     number: u64,
@@ -75,22 +75,23 @@ pub(super) fn read_file(
         return Err(Error::data(path, "not a log file of this format"));
     }
     let mut at = FILE_HEAD;
-    while at < bytes.len() {
+    let end = if is_last { without_padding(&bytes).len() } else { bytes.len() };
+    while at < end {
         let Some((frame, length)) = decode_frame(&bytes[at..]) else {
             if !is_last || has_sound(&bytes, at + 1) || !is_cut_off(&bytes, at) {
                 return Err(Error::data(path, format!("log is damaged at byte {at}")));
             }
-            tracing::warn!(file = %path.display(), at, dropped = bytes.len() - at, "discarded a torn write");
+            tracing::warn!(file = %path.display(), at, dropped = end - at, "discarded a torn write");
             return truncate(path, at);
         };
-        if is_last && at + length == bytes.len() && contents.is_orphaned_purge(&frame, snapshot, number == 1) {
+        if is_last && at + length >= end && contents.is_orphaned_purge(&frame, snapshot, number == 1) {
             tracing::warn!(file = %path.display(), "rolled back an interrupted snapshot install");
             return truncate(path, at);
         }
         contents.apply(frame).map_err(|e| Error::data(path, format!("at byte {at}: {e}")))?;
         at += length;
     }
-    Ok(())
+    if at < bytes.len() { truncate(path, at) } else { Ok(()) }
 }
 
 fn truncate(path: &Path, length: usize) -> Result<()> {

@@ -4,6 +4,8 @@
 //! write can only be the last frame of the last file, and is dropped on opening. A bad frame without an unwritten sector
 //! (etcd's test), or with valid frames after it, means corruption. That is an error, since the frame may have been
 //! acknowledged.
+//!
+//! The last file may end in zeros. Frames overwrite them, so that most syncs need not update the file's size and extents.
 mod contents;
 mod files;
 #[cfg(test)]
@@ -11,7 +13,7 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
-use std::io::{Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use trireme_proto::raft::v1 as pb;
@@ -27,6 +29,10 @@ use crate::error::{Error, Result};
 
 /// The size at which the log is rotated.
 const FILE_SIZE: u64 = 16 << 20;
+/// How many zeros are written ahead of a frame.
+const PADDING: u64 = 256 << 10;
+/// Larger frames are not padded, since too few of them would fit into the padding.
+const MAX_PADDED_FRAME: usize = 32 << 10;
 
 struct OldFile {
     path: PathBuf,
@@ -38,13 +44,15 @@ pub(super) struct Wal {
     dir: PathBuf,
     file: File,
     number: u64,
+    /// The end of the last frame.
     size: u64,
+    /// The length of the file, with its padding.
+    length: u64,
     last_index: u64,
     old: VecDeque<OldFile>,
     vote: Option<pb::Vote>,
     committed: Option<pb::LogId>,
     purged: Option<pb::LogId>,
-    pending_committed: Option<pb::LogId>,
 }
 
 impl Wal {
@@ -108,8 +116,8 @@ impl Wal {
         let (file, number, size) = match numbers.last() {
             Some(number) => {
                 old.pop_back();
-                let mut file = OpenOptions::new().read(true).write(true).open(path_of(dir, *number))?;
-                let size = file.seek(SeekFrom::End(0))?;
+                let file = OpenOptions::new().read(true).write(true).open(path_of(dir, *number))?;
+                let size = file.metadata()?.len();
                 (file, *number, size)
             }
             None => {
@@ -118,20 +126,25 @@ impl Wal {
             }
         };
         let dir = dir.into();
-        let wal = Self { dir, file, number, size, last_index, old, vote, committed, purged, pending_committed: None };
+        let wal = Self { dir, file, number, size, length: size, last_index, old, vote, committed, purged };
         Ok((wal, contents))
     }
 
     /// Appends a frame and makes it durable.
-    pub(super) fn write(&mut self, frame: &mut pb::LogFrame) -> Result<()> {
-        frame.committed = frame.committed.or(self.pending_committed.take());
+    pub(super) fn write(&mut self, frame: &pb::LogFrame) -> Result<()> {
         if self.size >= FILE_SIZE {
             self.next_file()?;
         }
-        let bytes = encode_frame(frame)?;
-        self.file.write_all(&bytes)?;
+        let mut bytes = encode_frame(frame)?;
+        let end = self.size + bytes.len() as u64;
+        if end > self.length && bytes.len() <= MAX_PADDED_FRAME {
+            // Frames cover all padding by the time the file is rotated.
+            bytes.resize(bytes.len() + PADDING.min(FILE_SIZE.saturating_sub(end)) as usize, 0);
+        }
+        self.file.write_all_at(&bytes, self.size)?;
         self.file.sync_data()?;
-        self.size += bytes.len() as u64;
+        self.length = self.length.max(self.size + bytes.len() as u64);
+        self.size = end;
         if let Some(last) = frame.entries.last().and_then(|e| e.log_id.as_ref()) {
             self.last_index = last.index;
         }
@@ -144,17 +157,12 @@ impl Wal {
         Ok(())
     }
 
-    /// Records the commit index, to be written with the next frame.
-    pub(super) fn record_committed(&mut self, committed: Option<pb::LogId>) {
-        self.pending_committed = committed.or(self.pending_committed);
-    }
-
     fn next_file(&mut self) -> Result<()> {
         let state =
             pb::LogFrame { vote: self.vote, committed: self.committed, purged: self.purged, ..Default::default() };
         let (file, size) = create_file(&self.dir, self.number + 1, &state)?;
         self.old.push_back(OldFile { path: path_of(&self.dir, self.number), last_index: self.last_index });
-        (self.file, self.size, self.number) = (file, size, self.number + 1);
+        (self.file, self.size, self.length, self.number) = (file, size, size, self.number + 1);
         Ok(())
     }
 

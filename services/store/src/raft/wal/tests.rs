@@ -20,6 +20,12 @@ fn frame(indexes: impl IntoIterator<Item = u64>) -> pb::LogFrame {
     pb::LogFrame { entries: indexes.into_iter().map(entry).collect(), ..Default::default() }
 }
 
+/// Makes the next write rotate the log.
+fn fill(wal: &mut Wal) {
+    wal.file.set_len(wal.size).unwrap();
+    wal.size = FILE_SIZE;
+}
+
 fn indexes(contents: &Contents) -> Vec<u64> {
     contents.entries.iter().map(|e| e.log_id.index).collect()
 }
@@ -28,18 +34,57 @@ fn indexes(contents: &Contents) -> Vec<u64> {
 fn only_a_torn_write_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
-    wal.write(&mut frame(1..=3)).unwrap();
+    wal.write(&frame(1..=3)).unwrap();
     let whole = wal.size;
-    wal.write(&mut frame(4..=5)).unwrap();
+    wal.write(&frame(4..=5)).unwrap();
     let bytes = std::fs::read(path_of(dir.path(), 1)).unwrap();
-    for cut in whole as usize..bytes.len() {
+    for cut in whole as usize..wal.size as usize {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(path_of(dir.path(), 1), &bytes[..cut]).unwrap();
         let (mut wal, contents) = open(dir.path()).unwrap();
         assert_eq!(indexes(&contents), [1, 2, 3], "cut at {cut}");
-        wal.write(&mut frame([4])).unwrap();
+        wal.write(&frame([4])).unwrap();
         assert_eq!(indexes(&open(dir.path()).unwrap().1), [1, 2, 3, 4]);
     }
+}
+
+#[test]
+fn a_write_into_the_padding_may_lose_any_of_its_sectors() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut wal, _) = open(dir.path()).unwrap();
+    wal.write(&frame([1])).unwrap();
+    let start = wal.size as usize;
+    wal.write(&frame(2..=150)).unwrap();
+    let path = path_of(dir.path(), 1);
+    let bytes = std::fs::read(&path).unwrap();
+    assert_eq!(bytes.len(), start + PADDING as usize);
+    let sectors = (wal.size as usize).div_ceil(SECTOR);
+    for lost in 0..1 << sectors {
+        let mut torn = bytes.clone();
+        for sector in (0..sectors).filter(|sector| lost >> sector & 1 == 1) {
+            torn[start.max(sector * SECTOR)..(sector + 1) * SECTOR].fill(0);
+        }
+        std::fs::write(&path, torn).unwrap();
+        let last = if lost == 0 { 150 } else { 1 };
+        open(dir.path()).unwrap().0.write(&frame([last + 1])).unwrap();
+        assert_eq!(indexes(&open(dir.path()).unwrap().1), (1..=last + 1).collect::<Vec<_>>(), "{lost:b}");
+    }
+}
+
+#[test]
+fn a_rotated_file_has_no_padding() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut wal, _) = open(dir.path()).unwrap();
+    let large = |index, bytes: u64| {
+        let proposals = vec![pb::Proposal { command: vec![1; bytes as usize].into(), ..Default::default() }];
+        let entry = pb::Entry { payload: Some(pb::entry::Payload::Batch(pb::Batch { proposals })), ..entry(index) };
+        pb::LogFrame { entries: vec![entry], ..Default::default() }
+    };
+    for frame in [large(1, FILE_SIZE - 1000), frame([2]), large(3, 1000), frame([4])] {
+        wal.write(&frame).unwrap();
+    }
+    assert_eq!(file_numbers(dir.path()).unwrap(), [1, 2]);
+    assert_eq!(indexes(&open(dir.path()).unwrap().1), [1, 2, 3, 4]);
 }
 
 #[test]
@@ -51,7 +96,7 @@ fn a_file_with_a_torn_header_is_recreated() {
         std::fs::write(path_of(dir.path(), 1), &bytes[..cut]).unwrap();
         let (mut wal, contents) = Wal::open(dir.path(), None, &[]).unwrap();
         assert!(contents.entries.is_empty());
-        wal.write(&mut frame([1])).unwrap();
+        wal.write(&frame([1])).unwrap();
         assert_eq!(indexes(&open(dir.path()).unwrap().1), [1]);
     }
 }
@@ -63,7 +108,7 @@ fn a_corrupt_start_of_the_last_file_is_rejected_and_nothing_is_removed() {
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     let first_frame = FILE_HEAD..wal.size as usize;
     for indexes in [0..=2, 3..=4, 5..=5] {
-        wal.write(&mut frame(indexes)).unwrap();
+        wal.write(&frame(indexes)).unwrap();
     }
     let path = path_of(dir.path(), 1);
     let sound = std::fs::read(&path).unwrap();
@@ -81,7 +126,7 @@ fn a_corrupt_start_of_the_last_file_is_rejected_and_nothing_is_removed() {
 fn an_uninitialized_file_is_removed_only_after_validation() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-    wal.write(&mut frame(0..=2)).unwrap();
+    wal.write(&frame(0..=2)).unwrap();
     let partial = path_of(dir.path(), 3);
     for left in [&[][..], &[0; 600], b"trireme-w"] {
         std::fs::write(&partial, left).unwrap();
@@ -98,10 +143,10 @@ fn an_uninitialized_file_is_removed_only_after_validation() {
 fn corruption_before_valid_frames_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
-    wal.write(&mut frame([1])).unwrap();
+    wal.write(&frame([1])).unwrap();
     let at = wal.size as usize;
-    wal.write(&mut frame([2])).unwrap();
-    wal.write(&mut frame([3])).unwrap();
+    wal.write(&frame([2])).unwrap();
+    wal.write(&frame([3])).unwrap();
     let path = path_of(dir.path(), 1);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[at + FRAME_HEAD] ^= 1;
@@ -114,14 +159,14 @@ fn corruption_before_valid_frames_is_rejected() {
 fn truncation_and_purge_survive_and_old_files_go() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
-    wal.write(&mut frame(1..=5)).unwrap();
+    wal.write(&frame(1..=5)).unwrap();
     let truncate = entry(4).log_id;
-    wal.write(&mut pb::LogFrame { truncate, entries: vec![entry(4)], ..Default::default() }).unwrap();
-    wal.size = FILE_SIZE;
+    wal.write(&pb::LogFrame { truncate, entries: vec![entry(4)], ..Default::default() }).unwrap();
+    fill(&mut wal);
     let vote = Some(pb::Vote { leader: Some(pb::Leader { term: 3, node_id: 7 }), committed: true });
-    wal.write(&mut pb::LogFrame { vote, ..frame([5]) }).unwrap();
+    wal.write(&pb::LogFrame { vote, ..frame([5]) }).unwrap();
     assert_eq!(file_numbers(dir.path()).unwrap(), [1, 2]);
-    wal.write(&mut pb::LogFrame { purged: entry(4).log_id, ..Default::default() }).unwrap();
+    wal.write(&pb::LogFrame { purged: entry(4).log_id, ..Default::default() }).unwrap();
     assert_eq!(file_numbers(dir.path()).unwrap(), [2]);
     let (_, contents) = open(dir.path()).unwrap();
     assert_eq!(indexes(&contents), [5]);
@@ -134,11 +179,11 @@ fn purges_around_a_rotation_leave_no_gap() {
     let dir = tempfile::tempdir().unwrap();
     let purge = |index| pb::LogFrame { purged: entry(index).log_id, ..Default::default() };
     let (mut wal, _) = open(dir.path()).unwrap();
-    wal.write(&mut frame(1..=5)).unwrap();
-    wal.write(&mut purge(3)).unwrap();
-    wal.size = FILE_SIZE;
-    wal.write(&mut frame([6, 7])).unwrap();
-    wal.write(&mut purge(6)).unwrap();
+    wal.write(&frame(1..=5)).unwrap();
+    wal.write(&purge(3)).unwrap();
+    fill(&mut wal);
+    wal.write(&frame([6, 7])).unwrap();
+    wal.write(&purge(6)).unwrap();
     assert_eq!(file_numbers(dir.path()).unwrap(), [2], "the file with entries up to 5 has gone");
     let (_, contents) = open(dir.path()).unwrap();
     assert_eq!(indexes(&contents), [7]);
@@ -149,8 +194,8 @@ fn purges_around_a_rotation_leave_no_gap() {
 fn missing_entries_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
-    wal.write(&mut pb::LogFrame { purged: entry(3).log_id, ..Default::default() }).unwrap();
-    wal.write(&mut frame([6])).unwrap();
+    wal.write(&pb::LogFrame { purged: entry(3).log_id, ..Default::default() }).unwrap();
+    wal.write(&frame([6])).unwrap();
     let error = open(dir.path()).err().unwrap();
     assert!(error.to_string().contains("entries 4 to 5 are missing"), "{error}");
 }
@@ -159,12 +204,12 @@ fn missing_entries_are_rejected() {
 fn a_complete_but_corrupt_last_frame_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
-    wal.write(&mut frame([1])).unwrap();
+    wal.write(&frame([1])).unwrap();
     let at = wal.size as usize;
-    wal.write(&mut frame(2..=200)).unwrap();
+    wal.write(&frame(2..=200)).unwrap();
     let path = path_of(dir.path(), 1);
     let bytes = std::fs::read(&path).unwrap();
-    for flipped in [at, at + 5, at + FRAME_HEAD, bytes.len() - 1] {
+    for flipped in [at, at + 5, at + FRAME_HEAD, wal.size as usize - 1] {
         let mut damaged = bytes.clone();
         damaged[flipped] ^= 0x40;
         std::fs::write(&path, &damaged).unwrap();
@@ -174,7 +219,7 @@ fn a_complete_but_corrupt_last_frame_is_rejected() {
     // An unwritten sector means a torn write, whatever follows it.
     let mut unwritten = bytes.clone();
     let sector = (at / SECTOR + 1) * SECTOR;
-    assert!(sector + SECTOR < bytes.len());
+    assert!(sector + SECTOR < wal.size as usize);
     unwritten[sector..sector + SECTOR].fill(0);
     std::fs::write(&path, &unwritten).unwrap();
     assert_eq!(indexes(&open(dir.path()).unwrap().1), [1]);
@@ -192,8 +237,8 @@ fn a_log_or_a_snapshot_that_is_lost_is_noticed() {
     std::fs::write(path_of(dir.path(), 1), []).unwrap();
     assert!(open_error(snapshot(7)).contains("the log is missing"));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-    wal.write(&mut frame(1..=5)).unwrap();
-    wal.write(&mut pb::LogFrame { purged: entry(3).log_id, ..Default::default() }).unwrap();
+    wal.write(&frame(1..=5)).unwrap();
+    wal.write(&pb::LogFrame { purged: entry(3).log_id, ..Default::default() }).unwrap();
     for lost in [None, snapshot(2)] {
         assert!(open_error(lost).contains("the log begins after entry 3, but there is no snapshot up to it"));
     }
@@ -210,8 +255,8 @@ fn the_log_replaces_a_damaged_snapshot_that_it_covers() {
     let dir = tempfile::tempdir().unwrap();
     let snapshot = |index| Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-    wal.write(&mut frame(0..=9)).unwrap();
-    wal.write(&mut pb::LogFrame { purged: entry(6).log_id, ..Default::default() }).unwrap();
+    wal.write(&frame(0..=9)).unwrap();
+    wal.write(&pb::LogFrame { purged: entry(6).log_id, ..Default::default() }).unwrap();
     let (_, contents) = Wal::open(dir.path(), snapshot(8), &[]).unwrap();
     assert_eq!(indexes(&contents), [7, 8, 9], "with the snapshot, what it holds is not read");
 
@@ -240,10 +285,10 @@ fn a_damaged_snapshot_beyond_the_log_is_rejected() {
     let open_error = || Wal::open(dir.path(), None, &lost).err().unwrap().to_string();
     assert!(open_error().contains("the log is missing, but there is a snapshot up to entry 6"));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-    wal.write(&mut frame(0..=2)).unwrap();
-    wal.write(&mut pb::LogFrame { purged: entry(5).log_id, ..Default::default() }).unwrap();
+    wal.write(&frame(0..=2)).unwrap();
+    wal.write(&pb::LogFrame { purged: entry(5).log_id, ..Default::default() }).unwrap();
     // A leader's snapshot replaced the local log.
-    wal.write(&mut frame(6..=9)).unwrap();
+    wal.write(&frame(6..=9)).unwrap();
     let error = open_error();
     assert!(error.contains("it does not reach back to entry 0; restore the data directory"), "{error}");
 }
@@ -252,9 +297,9 @@ fn a_damaged_snapshot_beyond_the_log_is_rejected() {
 fn a_log_without_its_start_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-    wal.write(&mut frame(0..=2)).unwrap();
-    wal.size = FILE_SIZE;
-    wal.write(&mut frame([3])).unwrap();
+    wal.write(&frame(0..=2)).unwrap();
+    fill(&mut wal);
+    wal.write(&frame([3])).unwrap();
     std::fs::remove_file(path_of(dir.path(), 1)).unwrap();
     let error = Wal::open(dir.path(), None, &[]).err().unwrap().to_string();
     assert!(error.contains("the log begins with entry 3, but there is no snapshot"), "{error}");
@@ -266,13 +311,13 @@ fn the_purge_of_an_interrupted_install_is_undone() {
     let dir = tempfile::tempdir().unwrap();
     let snapshot = Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 3));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-    wal.write(&mut frame(0..=4)).unwrap();
+    wal.write(&frame(0..=4)).unwrap();
     for index in [2, 71] {
-        wal.write(&mut pb::LogFrame { purged: entry(index).log_id, ..Default::default() }).unwrap();
+        wal.write(&pb::LogFrame { purged: entry(index).log_id, ..Default::default() }).unwrap();
     }
     let (mut wal, contents) = Wal::open(dir.path(), snapshot, &[]).unwrap();
     assert_eq!(indexes(&contents), [3, 4]);
-    wal.write(&mut frame([5])).unwrap();
+    wal.write(&frame([5])).unwrap();
     assert_eq!(indexes(&Wal::open(dir.path(), snapshot, &[]).unwrap().1), [3, 4, 5]);
 }
 
@@ -285,15 +330,15 @@ fn a_purge_is_not_undone_if_acknowledged_entries_would_be_lost() {
     {
         let dir = tempfile::tempdir().unwrap();
         let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-        wal.write(&mut frame(0..=2)).unwrap();
+        wal.write(&frame(0..=2)).unwrap();
         if rotate {
-            wal.next_file().unwrap();
+            fill(&mut wal);
         }
-        for mut frame in frames {
-            wal.write(&mut frame).unwrap();
+        for frame in frames {
+            wal.write(&frame).unwrap();
         }
         let error = Wal::open(dir.path(), None, &[]).err().unwrap().to_string();
         assert!(error.contains("move this member's data directory aside"), "{error}");
-        assert_eq!(wal.file.metadata().unwrap().len(), wal.size);
+        assert!(wal.file.metadata().unwrap().len() >= wal.size);
     }
 }

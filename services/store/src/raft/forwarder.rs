@@ -1,0 +1,170 @@
+//! Forwards a follower's writes to the leader. Those that arrive during a call share the next one.
+use std::sync::Arc;
+
+use futures::future::join_all;
+use prost::Message as _;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tonic::{Code, Request, Response, Status};
+use trireme_proto::raft::v1 as pb;
+
+use super::batching::{Batches, Committed};
+use super::network::{MESSAGE_BYTES, was_not_sent};
+use super::types::{Proposal, proposal_from_proto, proposal_to_proto};
+use super::{Node, REQUEST_TIMEOUT};
+use crate::error::{Error, Result};
+use wire::forward_client::ForwardClient;
+use wire::forward_server::{Forward, ForwardServer};
+use wire::{Outcome, ProposeAllRequest, ProposeAllResponse};
+
+#[allow(unreachable_pub, reason = "generated code")]
+mod wire {
+    tonic::include_proto!("trireme.forward.v1");
+}
+
+/// The number of calls in flight: one is committed while the next is already queued on the leader.
+const MAX_IN_FLIGHT: usize = 2;
+
+/// The leader's response to one proposal.
+type LeaderResponse = Result<pb::ProposeResponse, Status>;
+
+// === the follower ===
+
+impl Node {
+    /// Runs until the queue is closed. The result [`Error::NotLeader`] means that nothing was written.
+    pub(super) async fn forward_writes(self, mut batches: Batches) {
+        let slots = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+        while batches.ready().await {
+            let Ok(slot) = slots.clone().acquire_owned().await else { return };
+            let (node, (proposals, responders)) = (self.clone(), batches.take());
+            tokio::spawn(async move {
+                let results = node.forward(&proposals).await;
+                let results = results.unwrap_or_else(|error| proposals.iter().map(|_| Err(error.clone())).collect());
+                drop(slot);
+                for (responder, result) in responders.into_iter().zip(results) {
+                    let _ = responder.send(result);
+                }
+            });
+        }
+    }
+
+    async fn forward(&self, proposals: &[Proposal]) -> Result<Vec<Result<Committed>>> {
+        let leader = self.cluster_status().leader.filter(|leader| *leader != self.id()).ok_or(Error::NotLeader)?;
+        let channel = self.channel(leader).ok_or(Error::NotLeader)?;
+        let cluster_id = self.cluster_id();
+        let call = async {
+            let request =
+                ProposeAllRequest { cluster_id, proposals: proposals.iter().map(proposal_to_proto).collect() };
+            let mut client = ForwardClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+            match client.propose_all(request).await {
+                Ok(response) => Ok(response.into_inner().outcomes.into_iter().map(LeaderResponse::from).collect()),
+                // The leader runs an earlier version.
+                Err(status) if status.code() == Code::Unimplemented => {
+                    let calls = proposals.iter().map(|proposal| {
+                        let request = pb::ProposeRequest { cluster_id, proposal: Some(proposal_to_proto(proposal)) };
+                        let mut client = super::network::client(channel.clone());
+                        async move { client.propose(request).await.map(Response::into_inner) }
+                    });
+                    Ok(join_all(calls).await)
+                }
+                Err(status) => Err(status),
+            }
+        };
+        let responses = self.await_response(leader, Instant::now() + REQUEST_TIMEOUT, call).await?.map_err(failure)?;
+        Ok(responses.into_iter().map(|response| response.map_err(failure)?.try_into()).collect())
+    }
+}
+
+fn failure(status: Status) -> Error {
+    match status.code() {
+        Code::FailedPrecondition => Error::NotLeader,
+        _ if was_not_sent(&status) => Error::NotLeader,
+        Code::ResourceExhausted => Error::TooManyRequests,
+        _ if status.message() == Error::LeaderChanged.to_string() => Error::LeaderChanged,
+        // It may have been written, so it must not be retried.
+        _ => Error::LeaderFailed,
+    }
+}
+
+// === the leader ===
+
+/// The service on the peer port.
+pub(crate) struct ForwardService(Node);
+
+impl ForwardService {
+    pub(crate) fn server(node: Node) -> ForwardServer<Self> {
+        ForwardServer::new(Self(node)).max_decoding_message_size(MESSAGE_BYTES)
+    }
+}
+
+#[tonic::async_trait]
+impl Forward for ForwardService {
+    async fn propose_all(&self, request: Request<ProposeAllRequest>) -> Result<Response<ProposeAllResponse>, Status> {
+        let ProposeAllRequest { cluster_id, proposals } = request.into_inner();
+        if cluster_id != self.0.cluster_id() {
+            return Err(Error::ClusterMismatch.into());
+        }
+        let queue = self.0.leader_queue()?;
+        let results: Vec<_> =
+            proposals.into_iter().map(|proposal| queue.submit(proposal_from_proto(proposal))).collect();
+        let mut outcomes = Vec::with_capacity(results.len());
+        for result in results {
+            outcomes.push(result.await.into());
+        }
+        Ok(Response::new(ProposeAllResponse { outcomes }))
+    }
+}
+
+// === conversions ===
+
+/// An error before the commit is a gRPC status; an error from applying the command is part of the reply.
+impl From<Committed> for pb::ProposeResponse {
+    fn from(Committed { index, term, outcome }: Committed) -> Self {
+        let reply = outcome.unwrap_or_else(|error| pb::Reply { error: error.number(), ..Default::default() });
+        Self { log_index: index, term, reply: reply.encode_to_vec().into() }
+    }
+}
+
+impl TryFrom<pb::ProposeResponse> for Committed {
+    type Error = Error;
+
+    fn try_from(response: pb::ProposeResponse) -> Result<Self> {
+        let reply = pb::Reply::decode(response.reply).map_err(Error::decode("the leader's reply"))?;
+        let outcome = if reply.error == 0 { Ok(reply) } else { Err(Error::from_number(reply.error)) };
+        Ok(Self { index: response.log_index, term: response.term, outcome })
+    }
+}
+
+impl From<Result<Committed>> for Outcome {
+    fn from(result: Result<Committed>) -> Self {
+        match result.map_err(Status::from) {
+            Ok(committed) => Self { response: Some(committed.into()), ..Self::default() },
+            Err(status) => Self { response: None, code: status.code().into(), message: status.message().to_owned() },
+        }
+    }
+}
+
+impl From<Outcome> for LeaderResponse {
+    fn from(Outcome { response, code, message }: Outcome) -> Self {
+        response.ok_or_else(|| Status::new(code.into(), message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn received(result: Result<Committed>) -> Result<Committed> {
+        LeaderResponse::from(Outcome::from(result)).map_err(failure)?.try_into()
+    }
+
+    #[test]
+    fn only_a_write_that_was_not_proposed_is_retried() {
+        for error in [Error::NotLeader, Error::TooManyRequests, Error::LeaderChanged] {
+            assert_eq!(received(Err(error.clone())).err(), Some(error));
+        }
+        assert_eq!(received(Err(Error::Stopped)).err(), Some(Error::LeaderFailed));
+        let rejected = received(Ok(Committed { index: 7, term: 2, outcome: Err(Error::LeaseNotFound) })).unwrap();
+        assert_eq!((rejected.index, rejected.term, rejected.outcome), (7, 2, Err(Error::LeaseNotFound)));
+    }
+}
