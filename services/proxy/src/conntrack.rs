@@ -24,7 +24,7 @@ pub struct Flow {
 /// The addresses of UDP service ports, with the endpoints that may answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UdpServices {
-    addresses: BTreeMap<(Ipv4Addr, u16), BTreeSet<(Ipv4Addr, u16)>>,
+    pub(crate) addresses: BTreeMap<(Ipv4Addr, u16), BTreeSet<(Ipv4Addr, u16)>>,
 }
 
 impl UdpServices {

@@ -2,7 +2,7 @@
 //!
 //! [`view`] turns Services and EndpointSlices into service ports with endpoints, and [`plan`] turns those into the rules of
 //! either [`Mode`]. Both are pure. [`sync`] applies the difference to the kernel's rules, and [`conntrack`] removes stale UDP
-//! entries.
+//! entries. Only the Services that have changed are planned again.
 //!
 //! One supervised actor owns the [`sync::Syncer`]. A scheduler runs it after each change, at most once per
 //! `--nftables-min-sync-period`, and has it compare the kernel's rules with its own every `--nftables-sync-period`.
@@ -13,6 +13,7 @@
 //! - The proxy changes only its own table or chains, the jumps to those chains, and its Services' stale UDP entries.
 
 pub mod actor;
+mod catalog;
 mod choice;
 mod config;
 pub mod conntrack;

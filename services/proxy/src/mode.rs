@@ -6,9 +6,8 @@ use tracing::Instrument as _;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 use crate::plan::iptables::{Tables, prefix};
-use crate::plan::{self, Options, Routing};
-use crate::ruleset::{self, Ruleset};
-use crate::{Error, iptables, nft};
+use crate::plan::{self, Options, Plan};
+use crate::{Error, iptables, nft, ruleset};
 
 /// The kernel interface that implements Services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -20,10 +19,11 @@ pub enum Mode {
     Iptables,
 }
 
-/// The rules of one mode.
+/// What the next script must know about the rules in the kernel.
 #[derive(Debug)]
-pub(crate) enum Rules {
-    Nftables(Ruleset),
+pub(crate) enum Written {
+    /// The plan records its own changes.
+    Nftables,
     Iptables(Tables),
 }
 
@@ -43,14 +43,29 @@ impl Mode {
         }
     }
 
-    pub(crate) fn render(self, routing: &Routing, options: &Options) -> Rules {
-        match self {
-            Self::Nftables => Rules::Nftables(plan::nftables::render(routing, options)),
-            Self::Iptables => Rules::Iptables(plan::iptables::render(routing, options)),
-        }
+    /// The script that leads from `present` to the plan; empty if they are equal. Without `present`, it replaces whatever
+    /// the kernel has.
+    pub(crate) async fn script(
+        self,
+        plan: &mut Plan,
+        present: Option<Written>,
+        options: &Options,
+    ) -> Result<(String, Written), Error> {
+        let (before, after) = plan.take_rule_changes();
+        let table = &options.table;
+        let present = match (self, present) {
+            (Self::Nftables, Some(_)) => return Ok((ruleset::update(table, &before, &after), Written::Nftables)),
+            (Self::Nftables, None) => {
+                return Ok((ruleset::rewrite(table, &plan::base(options), &plan.ruleset()), Written::Nftables));
+            }
+            (Self::Iptables, Some(Written::Iptables(present))) => present,
+            (Self::Iptables, _) => iptables::read(&prefix(options)).await?,
+        };
+        let wanted = plan::iptables::render(&plan.routing(options), options);
+        Ok((iptables::update(&present, &wanted), Written::Iptables(wanted)))
     }
 
-    /// Runs a script from [`Rules::script`].
+    /// Runs a script from [`Mode::script`].
     pub(crate) async fn apply(self, script: &str, is_rewrite: bool) -> Result<(), Error> {
         let (name, failures) = match self {
             Self::Nftables => ("nft transaction", "kubeproxy_sync_proxy_rules_nftables_sync_failures_total"),
@@ -94,19 +109,6 @@ impl Mode {
 async fn remove_chains(options: &Options) -> Result<(), Error> {
     let script = iptables::update(&iptables::read(&prefix(options)).await?, &plan::iptables::empty());
     if script.is_empty() { Ok(()) } else { iptables::restore(&script).await }
-}
-
-impl Rules {
-    /// The script that leads from `present` to these rules; empty if they are equal. Without `present`, it replaces
-    /// whatever the kernel has.
-    pub(crate) async fn script(&self, present: Option<&Self>, options: &Options) -> Result<String, Error> {
-        Ok(match (self, present) {
-            (Self::Nftables(wanted), Some(Self::Nftables(present))) => ruleset::update(&options.table, present, wanted),
-            (Self::Nftables(wanted), _) => ruleset::rewrite(&options.table, &plan::base(options), wanted),
-            (Self::Iptables(wanted), Some(Self::Iptables(present))) => iptables::update(present, wanted),
-            (Self::Iptables(wanted), _) => iptables::update(&iptables::read(&prefix(options)).await?, wanted),
-        })
-    }
 }
 
 impl fmt::Display for Mode {

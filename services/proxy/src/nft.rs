@@ -24,6 +24,23 @@ pub async fn listing(table: &str) -> Result<String, Error> {
     Ok(without_dynamic_elements(&text))
 }
 
+/// The number of rules and elements in a [`listing`].
+pub(crate) fn size(listing: &str) -> usize {
+    let (mut size, mut in_chain, mut in_elements) = (0, false, false);
+    for line in listing.lines().map(str::trim) {
+        in_chain &= line != "}";
+        in_elements |= line.starts_with("elements = {");
+        if in_elements {
+            size += line.split_terminator(',').count();
+        } else if in_chain && !line.starts_with("type ") {
+            size += 1;
+        }
+        in_chain |= line.starts_with("chain ");
+        in_elements &= !line.ends_with('}');
+    }
+    size
+}
+
 /// Whether nft works here.
 ///
 /// # Errors

@@ -10,7 +10,7 @@ pub struct Ruleset {
     pub chains: BTreeMap<String, Vec<String>>,
     /// Sets that packets fill (session affinity), with their definitions.
     pub dynamic_sets: BTreeMap<String, String>,
-    /// Elements by set or map: key, and verdict if it is a map.
+    /// Elements by set or map: key, and value if it is a map.
     pub elements: BTreeMap<&'static str, BTreeMap<String, String>>,
 }
 

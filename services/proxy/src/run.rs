@@ -10,6 +10,7 @@ use trireme_service::Context;
 use trireme_service::health::Scope;
 
 use crate::actor::SyncActor;
+use crate::catalog::Catalog;
 use crate::schedule::{Events, Scheduler};
 use crate::sync::{Progress, Syncer, World};
 use crate::tamper::TamperWatch;
@@ -57,8 +58,14 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
 
     tracing::info!(%mode, table = options.table, "waiting for Services and EndpointSlices");
     let (lease, barriers) = publish_revision(&client, &world, &services, &slices, &tasks);
+    let catalog = Catalog::default();
     let scheduler = Scheduler {
-        events: Events { services: services.subscribe(), slices: slices.subscribe(), nodes: nodes.subscribe() },
+        events: Events {
+            services: services.subscribe(),
+            slices: slices.subscribe(),
+            nodes: nodes.subscribe(),
+            catalog: catalog.clone(),
+        },
         tamper: TamperWatch::new((mode == Mode::Nftables).then(|| options.table.clone())),
         barriers,
         lease,
@@ -67,7 +74,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         sync_period: args.nftables_sync_period,
         actor: SyncActor::spawn(move || {
             let syncer = Syncer::new(options.clone(), world.clone(), args.trace_window, progress.clone());
-            syncer.with_mode(mode).with_health_checks(health_checks.clone())
+            syncer.with_mode(mode).following(catalog.clone()).with_health_checks(health_checks.clone())
         }),
     };
     // The task also keeps the informers alive.

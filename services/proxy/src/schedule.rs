@@ -6,29 +6,31 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
-use trireme_client::{Subscription, Synced, Wakes};
+use trireme_client::{Event, Subscription, Synced, Wakes};
 use trireme_service::actor::Address;
 
 use crate::actor::{SyncActor, SyncRules, Verify};
+use crate::catalog::Catalog;
 use crate::sync::{Progress, next_backoff};
 use crate::tamper::TamperWatch;
 
 /// Keeps the proxy from fighting at full speed with a program that keeps changing the rules.
 const MIN_REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The informers' events.
+/// The informers' events, which are recorded in the catalog as they are received.
 pub(crate) struct Events {
     pub(crate) services: Subscription<Service>,
     pub(crate) slices: Subscription<EndpointSlice>,
     pub(crate) nodes: Subscription<Node>,
+    pub(crate) catalog: Catalog,
 }
 
 impl Events {
     /// Waits for an event, and returns the causes of all that have arrived. `None` when the informers have stopped.
     async fn next(&mut self) -> Option<Wakes> {
         let mut wakes = tokio::select! {
-            event = self.services.recv() => Wakes::from(event?.cause),
-            event = self.slices.recv() => Wakes::from(event?.cause),
+            event = self.services.recv() => self.record_service(event?),
+            event = self.slices.recv() => self.record_slice(event?),
             // The Node's addresses serve the node ports, but its heartbeats are not the cause of a sync.
             event = self.nodes.recv() => { event?; Wakes::default() }
         };
@@ -40,15 +42,25 @@ impl Events {
     fn drain(&mut self) -> Option<Wakes> {
         let mut wakes = None;
         while let Ok(event) = self.services.try_recv() {
-            wakes.get_or_insert_with(Wakes::default).merge(Wakes::from(event.cause));
+            wakes.get_or_insert_with(Wakes::default).merge(self.record_service(event));
         }
         while let Ok(event) = self.slices.try_recv() {
-            wakes.get_or_insert_with(Wakes::default).merge(Wakes::from(event.cause));
+            wakes.get_or_insert_with(Wakes::default).merge(self.record_slice(event));
         }
         while self.nodes.try_recv().is_ok() {
             wakes.get_or_insert_with(Wakes::default);
         }
         wakes
+    }
+
+    fn record_service(&self, event: Event<Service>) -> Wakes {
+        self.catalog.record_service(event.change);
+        Wakes::from(event.cause)
+    }
+
+    fn record_slice(&self, event: Event<EndpointSlice>) -> Wakes {
+        self.catalog.record_slice(event.change);
+        Wakes::from(event.cause)
     }
 }
 
@@ -127,7 +139,9 @@ impl Scheduler {
 
     /// Runs the pending sync, and returns its retry if it failed.
     async fn sync(&mut self, pending: Option<Pending>) -> Option<Pending> {
-        let pending = pending?;
+        let mut pending = pending?;
+        // The first sync replaces all rules, so the catalog must be complete by then.
+        pending.wakes.merge(self.events.drain().unwrap_or_default());
         let result = self.actor.send(SyncRules { wakes: pending.wakes.clone(), rewrite: pending.rewrite }).await;
         match result.map_err(anyhow::Error::from).and_then(|result| Ok(result?)) {
             Ok(transactions) => {

@@ -13,12 +13,12 @@ use trireme_client::wake::{Reacted, parent};
 use trireme_client::{ObjectKey, Store, Wakes};
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
-use crate::conntrack::{self, UdpServices};
-use crate::health_check::{self, Checks};
-use crate::mode::Rules;
-use crate::plan::{Options, route};
-use crate::view::{NodeView, service_ports};
-use crate::{Error, Mode};
+use crate::catalog::Catalog;
+use crate::health_check::Checks;
+use crate::mode::Written;
+use crate::plan::{self, Options, Plan};
+use crate::view::NodeView;
+use crate::{Error, Mode, conntrack, nft};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
@@ -86,14 +86,18 @@ pub struct Syncer {
     world: World,
     trace_window: Duration,
     progress: Progress,
+    /// Without one, every sync reads all objects from `world`.
+    catalog: Option<Catalog>,
+    plan: Plan,
     /// The rules in the kernel. `None` if unknown, which makes the next sync write them all.
-    present: Option<Rules>,
-    /// The kernel's listing after the last change; `None` if that failed.
+    present: Option<Written>,
+    /// The kernel's listing of the current rules, if there is one yet.
     listed: Option<String>,
     /// An earlier run may have used the other mode.
     other_mode_removed: bool,
-    udp: UdpServices,
     health_checks: watch::Sender<Checks>,
+    /// Until then, `health_checks` may hold those of an earlier syncer.
+    checks_published: bool,
     reacted: Reacted,
     backoff: Duration,
 }
@@ -111,11 +115,13 @@ impl Syncer {
             world,
             trace_window,
             progress,
+            catalog: None,
+            plan: Plan::default(),
             present: None,
             listed: None,
             other_mode_removed: false,
-            udp: UdpServices::default(),
             health_checks: watch::Sender::default(),
+            checks_published: false,
             reacted: Reacted::default(),
             backoff: Duration::ZERO,
         }
@@ -124,13 +130,18 @@ impl Syncer {
     /// Sets the proxy mode.
     #[must_use]
     pub fn with_mode(self, mode: Mode) -> Self {
-        Self { mode, present: None, other_mode_removed: false, ..self }
+        Self { mode, plan: Plan::default(), present: None, other_mode_removed: false, checks_published: false, ..self }
     }
 
     /// Replaces the stores. For tests, whose stores are immutable.
     #[must_use]
     pub fn seeing(self, world: World) -> Self {
         Self { world, ..self }
+    }
+
+    /// Plans only the Services that have changed in this catalog.
+    pub(crate) fn following(self, catalog: Catalog) -> Self {
+        Self { catalog: Some(catalog), ..self }
     }
 
     /// Publishes the health check node ports there, each time after the rules have changed.
@@ -149,50 +160,66 @@ impl Syncer {
     /// The kernel rejected the rules, or the mode's tools cannot be run.
     pub async fn sync(&mut self, wakes: &Wakes) -> Result<usize, Error> {
         let started = Instant::now();
-        let node = self.world.node();
-        let services = self.world.services.list();
-        let ports = service_ports(&services, &self.world.slices.list(), &node);
-        let wanted = self.mode.render(&route(&ports, &node, &self.options), &self.options);
-        // Stays unknown if this sync fails.
+        let all = self.catalog.is_none();
+        let catalog = self.catalog.clone();
+        let catalog = catalog.unwrap_or_else(|| Catalog::of(self.world.services.list(), self.world.slices.list()));
+        let changed = self.plan.update(&catalog, all, self.world.node(), self.mode, &self.options);
+        let is_rewrite = self.present.is_none();
+        let written = (changed || is_rewrite) && self.write_rules(wakes, started).await?;
+        self.remove_other_mode().await;
+        self.publish_health_checks();
+        self.clean_connections().await;
+        self.progress.done();
+        self.backoff = Duration::ZERO;
+        if written {
+            // A listing takes time in proportion to the table, so an incremental change leaves it to `verify`.
+            let is_incremental = self.mode == Mode::Nftables && !is_rewrite;
+            self.listed = if is_incremental { None } else { self.mode.listing(&self.options).await.ok() };
+        }
+        Ok(usize::from(written))
+    }
+
+    /// Brings the kernel in line with the plan. Returns whether that took a transaction.
+    async fn write_rules(&mut self, wakes: &Wakes, started: Instant) -> Result<bool, Error> {
+        // Stays unknown if this fails.
         let present = self.present.take();
-        let script = wanted.script(present.as_ref(), &self.options).await?;
+        let is_rewrite = present.is_none();
+        let (script, written) = self.mode.script(&mut self.plan, present, &self.options).await?;
         if !script.is_empty() {
-            let span = self.span(wakes);
-            span.attribute("trireme.service_ports", i64::try_from(ports.len()).unwrap_or(i64::MAX));
-            if let Err(error) = self.mode.apply(&script, present.is_none()).instrument(span.clone()).await {
+            let (span, service_ports) = (self.span(wakes), self.plan.port_count());
+            span.attribute("trireme.service_ports", i64::try_from(service_ports).unwrap_or(i64::MAX));
+            if let Err(error) = self.mode.apply(&script, is_rewrite).instrument(span.clone()).await {
                 span.fail(error.to_string());
                 return Err(error);
             }
             self.reacted.note(wakes);
             metrics::histogram!("kubeproxy_sync_proxy_rules_duration_seconds").record(started.elapsed().as_secs_f64());
             span.in_scope(|| {
-                tracing::info!(service_ports = ports.len(), bytes = script.len(), took = ?started.elapsed(), "rules changed");
+                tracing::info!(service_ports, bytes = script.len(), took = ?started.elapsed(), "rules changed");
             });
         }
-        self.present = Some(wanted);
-        self.remove_other_mode().await;
-        self.health_checks.send_replace(health_check::plan(&services, &ports, &node, &self.options.node_ports));
-        self.clean_connections(UdpServices::new(&ports, &node)).await;
-        self.progress.done();
-        self.backoff = Duration::ZERO;
-        if script.is_empty() {
-            return Ok(0);
-        }
-        // Listed at once, so that any later change is noticed.
-        self.listed = self.mode.listing(&self.options).await.ok();
-        Ok(1)
+        self.present = Some(written);
+        Ok(!script.is_empty())
     }
 
-    /// Whether the kernel still has the rules that it had after the last change.
+    /// Whether the kernel still has the rules that it had after the last change. The first call after an incremental
+    /// change can only compare the number of rules and elements.
     pub async fn verify(&mut self) -> bool {
         self.remove_other_mode().await;
-        match self.mode.listing(&self.options).await {
-            Ok(listing) => *self.listed.get_or_insert_with(|| listing.clone()) == listing,
+        let listing = match self.mode.listing(&self.options).await {
+            Ok(listing) => listing,
             Err(error) => {
                 tracing::debug!(%error, "failed to list the rules");
-                false
+                return false;
+            }
+        };
+        if self.listed.is_none() && self.mode == Mode::Nftables {
+            let fixed = plan::base(&self.options).iter().filter(|command| command.starts_with("add rule ")).count();
+            if nft::size(&listing) != fixed + self.plan.ruleset_size() {
+                return false;
             }
         }
+        *self.listed.get_or_insert_with(|| listing.clone()) == listing
     }
 
     /// The backoff after another failure.
@@ -222,17 +249,22 @@ impl Syncer {
         }
     }
 
-    async fn clean_connections(&mut self, udp: UdpServices) {
-        if udp == self.udp {
-            return;
+    fn publish_health_checks(&mut self) {
+        if !std::mem::replace(&mut self.checks_published, true) {
+            self.health_checks.send_replace(self.plan.health_checks());
         }
-        match conntrack::clean(&udp).await {
+        // The server reads a check at each request, so only new and removed addresses concern it.
+        let changes = self.plan.take_check_changes();
+        self.health_checks.send_if_modified(|checks| changes.apply(checks));
+    }
+
+    async fn clean_connections(&mut self) {
+        match conntrack::clean(&self.plan.take_udp_changes()).await {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "removed stale UDP conntrack entries"),
             // Only old flows are misdirected, until their entries expire.
             Err(error) => tracing::warn!(%error, "failed to clean up conntrack entries"),
         }
-        self.udp = udp;
     }
 }
 

@@ -12,7 +12,7 @@ use trireme_machinery::cidr::Cidr;
 /// Label of a Service that another proxy handles.
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 /// Label of an EndpointSlice that names its Service.
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The cluster autoscaler's taint on a node that it is about to delete.
 const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
 

@@ -1,18 +1,24 @@
 //! The pure planner: from service ports to rules.
 //!
 //! `planner` decides how each service port's traffic is routed, as a `Routing` that is the same in both proxy modes.
-//! `nftables` and `iptables` only render that in their syntax.
+//! `nftables` and `iptables` only render that in their syntax. `incremental` keeps the result, and replans only the
+//! Services that change.
 
+mod claims;
+mod incremental;
 pub(crate) mod iptables;
-pub(crate) mod nftables;
+mod nftables;
 mod options;
 mod planner;
 mod routing;
+#[cfg(test)]
+mod tests;
 
+pub(crate) use incremental::Plan;
 pub use nftables::base;
 pub use options::{NodePorts, Options};
-pub(crate) use planner::route;
-pub(crate) use routing::Routing;
+use planner::route;
+use routing::Routing;
 
 use crate::ruleset::Ruleset;
 use crate::view::{NodeView, ServicePort};
@@ -20,5 +26,7 @@ use crate::view::{NodeView, ServicePort};
 /// The contents of the nftables table for these service ports on this node.
 #[must_use]
 pub fn plan(ports: &[ServicePort], node: &NodeView, options: &Options) -> Ruleset {
-    nftables::render(&route(ports, node, options), options)
+    let mut table = nftables::service_rules(ports, node, options);
+    table.elements.extend(nftables::node_rules(node, options).elements);
+    table
 }

@@ -8,7 +8,11 @@ use crate::choice::Choice;
 use crate::view::{NodeView, ServicePort};
 
 /// The routing of these service ports on this node.
-pub(crate) fn route(ports: &[ServicePort], node: &NodeView, options: &Options) -> Routing {
+pub(crate) fn route<'a>(
+    ports: impl IntoIterator<Item = &'a ServicePort>,
+    node: &NodeView,
+    options: &Options,
+) -> Routing {
     let mut routing = Routing::default();
     if options.node_ports == NodePorts::Primary {
         routing.node_port_ips.extend(&node.addresses);

@@ -363,6 +363,22 @@ fn foreign_changes_are_detected_and_reverted() {
     assert!(proxy.verify() && proxy.verify(), "nothing changed since");
 }
 
+#[test]
+fn drift_after_an_incremental_change_is_detected() {
+    let machine = Machine::new(0);
+    let mut proxy = Proxy::new(&machine, Mode::Nftables);
+    let policies = ", externalIPs: [203.0.113.5, 203.0.113.6], externalTrafficPolicy: Local";
+    for spec in ["", ", sessionAffinity: ClientIP", policies] {
+        for protocol in ["TCP", "UDP", "SCTP"] {
+            proxy.sync(&state(spec, protocol, &[0, 1, 2]));
+            assert!(proxy.verify(), "{protocol}{spec}");
+        }
+    }
+    proxy.sync(&state("", "TCP", &[0]));
+    run(&machine, "nft flush map ip kube-proxy-test tcp-endpoints".to_owned());
+    assert!(!proxy.verify());
+}
+
 #[tokio::test]
 async fn the_rules_converge_after_a_panic() {
     let machine = Machine::new(2);

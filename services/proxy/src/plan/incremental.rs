@@ -1,0 +1,134 @@
+//! The plan of all Services, updated one Service at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+
+use super::claims::{Changes, Claims};
+use super::{Options, Routing, nftables, route};
+use crate::Mode;
+use crate::catalog::{Catalog, Group, ServiceName};
+use crate::conntrack::UdpServices;
+use crate::health_check::{self, Check, Checks};
+use crate::ruleset::Ruleset;
+use crate::view::{NodeView, ServicePort, service_ports};
+
+type Address = (Ipv4Addr, u16);
+/// A set or map, and a key in it.
+type Element = (&'static str, String);
+
+/// The work of an update depends only on the Services that changed, unless the Node changed.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// `None` before the first update.
+    node: Option<NodeView>,
+    ports: BTreeMap<ServiceName, Vec<ServicePort>>,
+    port_count: usize,
+    /// The nftables table; empty in iptables mode.
+    chains: Claims<String, Vec<String>>,
+    dynamic_sets: Claims<String, String>,
+    elements: Claims<Element, String>,
+    udp: Claims<Address, BTreeSet<Address>>,
+    checks: Claims<SocketAddr, Check>,
+}
+
+impl Plan {
+    /// Plans the Services that have changed in the catalog, or all of them. Returns whether there were any.
+    pub(crate) fn update(
+        &mut self,
+        catalog: &Catalog,
+        all: bool,
+        node: NodeView,
+        mode: Mode,
+        options: &Options,
+    ) -> bool {
+        let all = all || self.node.as_ref() != Some(&node);
+        let mut groups = catalog.take(all);
+        if all {
+            for name in self.ports.keys() {
+                groups.entry(name.clone()).or_default();
+            }
+            // No Service has an empty name.
+            self.set_rules(&ServiceName::default(), nftables::node_rules(&node, options));
+        }
+        for (name, group) in &groups {
+            self.update_service(name, group, &node, mode, options);
+        }
+        self.node = Some(node);
+        all || !groups.is_empty()
+    }
+
+    fn update_service(&mut self, name: &ServiceName, group: &Group, node: &NodeView, mode: Mode, options: &Options) {
+        let services = group.service.as_slice();
+        let ports = service_ports(services, &group.slices, node);
+        if mode == Mode::Nftables {
+            self.set_rules(name, nftables::service_rules(&ports, node, options));
+        }
+        let udp = UdpServices::new(&ports, node).addresses.into_iter();
+        self.udp.set(name, udp.filter(|(_, endpoints)| !endpoints.is_empty()));
+        self.checks.set(name, health_check::plan(services, &ports, node, &options.node_ports));
+        self.port_count += ports.len();
+        let old = if services.is_empty() { self.ports.remove(name) } else { self.ports.insert(name.clone(), ports) };
+        self.port_count -= old.map_or(0, |old| old.len());
+    }
+
+    fn set_rules(&mut self, name: &ServiceName, Ruleset { chains, dynamic_sets, elements }: Ruleset) {
+        self.chains.set(name, chains);
+        self.dynamic_sets.set(name, dynamic_sets);
+        let flattened = elements
+            .into_iter()
+            .flat_map(|(container, elements)| elements.into_iter().map(move |(key, value)| ((container, key), value)));
+        self.elements.set(name, flattened);
+    }
+
+    pub(crate) fn port_count(&self) -> usize {
+        self.port_count
+    }
+
+    /// The routing of all Services.
+    pub(crate) fn routing(&self, options: &Options) -> Routing {
+        route(self.ports.values().flatten(), &self.node.clone().unwrap_or_default(), options)
+    }
+
+    /// The whole nftables table.
+    pub(crate) fn ruleset(&self) -> Ruleset {
+        ruleset(self.chains.to_map(), self.dynamic_sets.to_map(), self.elements.to_map())
+    }
+
+    /// The number of rules and elements in [`Plan::ruleset`].
+    pub(crate) fn ruleset_size(&self) -> usize {
+        self.chains.iter().map(|(_, rules)| rules.len()).sum::<usize>() + self.elements.len()
+    }
+
+    /// The part of the nftables table that has changed since the last call, before and after.
+    pub(crate) fn take_rule_changes(&mut self) -> (Ruleset, Ruleset) {
+        let (chains, sets) = (self.chains.take_changes(), self.dynamic_sets.take_changes());
+        let elements = self.elements.take_changes();
+        (ruleset(chains.before, sets.before, elements.before), ruleset(chains.after, sets.after, elements.after))
+    }
+
+    /// The UDP addresses whose endpoints have changed since the last call.
+    pub(crate) fn take_udp_changes(&mut self) -> UdpServices {
+        UdpServices { addresses: self.udp.take_changes().after }
+    }
+
+    pub(crate) fn health_checks(&self) -> Checks {
+        self.checks.to_map()
+    }
+
+    /// The health checks that have changed since the last call.
+    pub(crate) fn take_check_changes(&mut self) -> Changes<SocketAddr, Check> {
+        self.checks.take_changes()
+    }
+}
+
+fn ruleset(
+    chains: BTreeMap<String, Vec<String>>,
+    dynamic_sets: BTreeMap<String, String>,
+    elements: BTreeMap<Element, String>,
+) -> Ruleset {
+    let mut ruleset = Ruleset { chains, dynamic_sets, ..Ruleset::default() };
+    for ((container, key), value) in elements {
+        ruleset.map(container, key, value);
+    }
+    ruleset
+}

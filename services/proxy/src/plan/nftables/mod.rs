@@ -1,0 +1,162 @@
+//! Renders the routing as one nftables table.
+//!
+//! Frontends are looked up in verdict maps, so the cost of a new connection does not grow with the number of Services.
+
+mod base;
+mod shared;
+
+use sha2::{Digest as _, Sha256};
+use trireme_machinery::cidr::Cidr;
+
+pub use base::base;
+use base::{
+    CLUSTER_IPS, FIREWALL_IPS, NO_ENDPOINT_NODEPORTS, NO_ENDPOINT_SERVICES, NODEPORT_IPS, SERVICE_IPS,
+    SERVICE_NODEPORTS,
+};
+
+use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Source};
+use super::{Options, route};
+use crate::ruleset::Ruleset;
+use crate::view::{NodeView, ServicePort};
+
+/// The limit for the name of a chain or set.
+const MAX_NAME_LENGTH: usize = 120;
+
+/// The part of the table that depends only on the Node.
+pub(super) fn node_rules(node: &NodeView, options: &Options) -> Ruleset {
+    let mut table = Ruleset::default();
+    for address in route([], node, options).node_port_ips {
+        table.set(NODEPORT_IPS, address.to_string());
+    }
+    table
+}
+
+/// The part of the table for these service ports. If two have the same frontend, the later one gets it.
+pub(super) fn service_rules(ports: &[ServicePort], node: &NodeView, options: &Options) -> Ruleset {
+    let mut table = Ruleset::default();
+    for port in ports {
+        let routing = route([port], node, options);
+        add_filters(&mut table, &routing);
+        // Session affinity needs a set and a chain per endpoint, so nothing can be shared.
+        let is_shared = port.affinity_seconds.is_none();
+        if !is_shared {
+            add_own_chains(&mut table, &routing, options);
+        }
+        for (frontend, chain) in &routing.dispatch {
+            let shared = shared::Renderer { frontend: *frontend, routing: &routing, options };
+            let target = if is_shared { shared.add_chain(&mut table, chain) } else { name(chain) };
+            let map = if frontend.address.is_some() { SERVICE_IPS } else { SERVICE_NODEPORTS };
+            table.map(map, key(frontend), format!("goto {target}"));
+        }
+    }
+    table
+}
+
+/// Adds what refuses or drops connections.
+fn add_filters(table: &mut Ruleset, routing: &Routing) {
+    for address in &routing.cluster_ips {
+        table.set(CLUSTER_IPS, address.to_string());
+    }
+    for (frontend, rejection) in &routing.rejections {
+        let map = if frontend.address.is_some() { NO_ENDPOINT_SERVICES } else { NO_ENDPOINT_NODEPORTS };
+        table.map(map, key(frontend), if *rejection == Rejection::Drop { "drop" } else { "goto reject-chain" });
+    }
+    for (frontend, firewall) in &routing.firewalls {
+        let statements = vec![format!("ip saddr != {} drop", list(&firewall.sources))];
+        let name = add_shared_chain(table, ChainKind::Firewall, statements);
+        table.map(FIREWALL_IPS, key(frontend), format!("goto {name}"));
+    }
+}
+
+fn add_own_chains(table: &mut Ruleset, routing: &Routing, options: &Options) {
+    for (chain, rules) in &routing.chains {
+        if rules.iter().any(|rule| matches!(rule, Rule::RecordAffinity { .. })) {
+            table.dynamic_sets.insert(affinity_set(chain), "{ type ipv4_addr ; flags dynamic,timeout ; }".to_owned());
+        }
+        table.chain(&name(chain), rules.iter().map(|rule| statement(chain, rule, options)).collect());
+    }
+}
+
+/// Adds a chain that is named after its contents, and returns that name.
+fn add_shared_chain(table: &mut Ruleset, kind: ChainKind, statements: Vec<String>) -> String {
+    let name = format!("{}-{}", kind_name(kind), hex::encode(&Sha256::digest(statements.join("\n"))[..10]));
+    table.chain(&name, statements);
+    name
+}
+
+fn from(source: Source, options: &Options) -> String {
+    match source {
+        Source::Any => String::new(),
+        Source::Pods => format!("ip saddr {} ", list(&options.cluster_cidrs)),
+        Source::Node => "fib saddr type local ".to_owned(),
+        Source::Address(address) => format!("ip saddr {address} "),
+    }
+}
+
+fn masquerade(except_from_pods: bool, options: &Options) -> String {
+    let source = except_from_pods.then(|| format!("ip saddr != {} ", list(&options.cluster_cidrs)));
+    format!("{}jump mark-for-masquerade", source.unwrap_or_default())
+}
+
+fn statement(chain: &Chain, rule: &Rule, options: &Options) -> String {
+    match rule {
+        Rule::Masquerade(source) => format!("{}jump mark-for-masquerade", from(*source, options)),
+        Rule::MasqueradeClusterIp { frontend: Frontend { address, protocol, port }, except_from_pods } => {
+            let destination = address.map(|address| format!("ip daddr {address} ")).unwrap_or_default();
+            format!("{destination}{protocol} dport {port} {}", masquerade(*except_from_pods, options))
+        }
+        Rule::Goto(source, target) => format!("{}goto {}", from(*source, options), name(target)),
+        Rule::FollowAffinity { endpoint, .. } => {
+            format!("ip saddr @{} goto {}", affinity_set(endpoint), name(endpoint))
+        }
+        Rule::Balance(endpoints) => {
+            let choice = |(number, endpoint)| format!("{number} : goto {}", name(endpoint));
+            let choices: Vec<String> = endpoints.iter().enumerate().map(choice).collect();
+            format!("numgen random mod {} vmap {{ {} }}", choices.len(), choices.join(", "))
+        }
+        Rule::RecordAffinity { seconds } => {
+            format!("update @{} {{ ip saddr timeout {seconds}s }}", affinity_set(chain))
+        }
+        Rule::Dnat(protocol, endpoint) => format!("meta l4proto {protocol} dnat to {endpoint}"),
+    }
+}
+
+/// A frontend as the key of a map.
+fn key(Frontend { address, protocol, port }: &Frontend) -> String {
+    match address {
+        Some(address) => format!("{address} . {protocol} . {port}"),
+        None => format!("{protocol} . {port}"),
+    }
+}
+
+fn name(chain: &Chain) -> String {
+    object_name(kind_name(chain.kind), chain)
+}
+
+fn kind_name(kind: ChainKind) -> &'static str {
+    match kind {
+        ChainKind::Service => "service",
+        ChainKind::Local => "local",
+        ChainKind::External => "external",
+        ChainKind::Endpoint => "endpoint",
+        ChainKind::Firewall => "firewall",
+    }
+}
+
+/// The set of the clients of an endpoint.
+fn affinity_set(endpoint: &Chain) -> String {
+    object_name("affinity", endpoint)
+}
+
+fn object_name(kind: &str, chain: &Chain) -> String {
+    let mut name = format!("{kind}-{}-{}", &chain.hash()[..8], chain.subject);
+    name.truncate(MAX_NAME_LENGTH);
+    name
+}
+
+fn list(ranges: &[Cidr]) -> String {
+    match ranges {
+        [one] => one.to_string(),
+        many => format!("{{ {} }}", many.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")),
+    }
+}

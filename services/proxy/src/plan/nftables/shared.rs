@@ -1,0 +1,70 @@
+//! Renders a frontend with chains that it shares with all similar frontends.
+//!
+//! `nft` reads every chain and set of the table before a transaction, and the kernel validates every chain after a rule is
+//! added. So these chains name no Service. They look the endpoint up in a map, by the packet's destination and a random
+//! index, and an endpoint change only changes elements.
+
+use std::net::SocketAddrV4;
+
+use super::base::{HAIRPINS, endpoint_map};
+use super::{add_shared_chain, statement};
+use crate::plan::Options;
+use crate::plan::routing::{Chain, ChainKind, Frontend, Routing, Rule};
+use crate::ruleset::Ruleset;
+
+/// The first index of a frontend's local endpoints. Those of the whole cluster start at 0.
+const LOCAL_OFFSET: usize = 1_000_000;
+
+pub(super) struct Renderer<'a> {
+    pub(super) frontend: Frontend,
+    pub(super) routing: &'a Routing,
+    pub(super) options: &'a Options,
+}
+
+impl Renderer<'_> {
+    /// Adds the shared form of a chain, with all that it leads to, and returns its name.
+    pub(super) fn add_chain(&self, table: &mut Ruleset, chain: &Chain) -> String {
+        let mut statements = Vec::new();
+        for rule in self.rules(chain) {
+            match rule {
+                Rule::MasqueradeClusterIp { frontend, except_from_pods } => {
+                    if *frontend == self.frontend {
+                        statements.push(super::masquerade(*except_from_pods, self.options));
+                    }
+                }
+                Rule::Goto(source, target) => {
+                    let target = self.add_chain(table, target);
+                    statements.push(format!("{}goto {target}", super::from(*source, self.options)));
+                }
+                Rule::Balance(endpoints) => statements.extend(self.balance(table, chain.kind, endpoints)),
+                _ => statements.push(statement(chain, rule, self.options)),
+            }
+        }
+        add_shared_chain(table, chain.kind, statements)
+    }
+
+    /// Adds the endpoints to their map, and returns the statements that pick one.
+    fn balance(&self, table: &mut Ruleset, kind: ChainKind, endpoints: &[Chain]) -> Vec<String> {
+        let Frontend { address, protocol, port } = self.frontend;
+        let (map, destination) = endpoint_map(protocol, address.is_some());
+        let key = address.map_or_else(|| port.to_string(), |address| format!("{address} . {port}"));
+        let offset = if kind == ChainKind::Local { LOCAL_OFFSET } else { 0 };
+        for (index, endpoint) in (offset..).zip(endpoints.iter().filter_map(|chain| self.target(chain))) {
+            let ip = endpoint.ip();
+            table.map(map, format!("{key} . {index}"), format!("{ip} . {}", endpoint.port()));
+            table.set(HAIRPINS, format!("{ip} . {ip}"));
+        }
+        let pick = |count| format!("dnat ip to {destination} . numgen random mod {count} offset {offset} map @{map}");
+        // A packet that is in this chain while a transaction removes its index gets the first endpoint.
+        let fallback = (endpoints.len() > 1).then(|| pick(1));
+        std::iter::once(pick(endpoints.len())).chain(fallback).collect()
+    }
+
+    fn target(&self, endpoint: &Chain) -> Option<SocketAddrV4> {
+        self.rules(endpoint).find_map(|rule| if let Rule::Dnat(_, target) = rule { Some(*target) } else { None })
+    }
+
+    fn rules(&self, chain: &Chain) -> impl Iterator<Item = &Rule> {
+        self.routing.chains.get(chain).into_iter().flatten()
+    }
+}
