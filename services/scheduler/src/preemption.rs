@@ -97,17 +97,7 @@ fn is_waiting_for_victims(input: SchedulingInput<'_>, found: &Unschedulable) -> 
     let name = input.pod.nominated_node();
     let unresolvable = found.rejections.get(name).is_some_and(|rejection| !rejection.preemptible);
     let Some(node) = input.snapshot.node(name).filter(|_| !unresolvable) else { return false };
-    node.pods().iter().any(|pod| pod.priority() < input.pod.priority() && is_preempted(pod))
-}
-
-fn is_preempted(pod: &PodInfo) -> bool {
-    let conditions = pod.pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    pod.is_terminating()
-        && conditions.into_iter().flatten().any(|condition| {
-            condition.type_ == "DisruptionTarget"
-                && condition.status == "True"
-                && condition.reason.as_deref() == Some("PreemptionByScheduler")
-        })
+    node.pods().iter().any(|pod| pod.priority() < input.pod.priority() && pod.is_preempted())
 }
 
 fn victims_on(

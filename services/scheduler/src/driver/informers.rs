@@ -11,7 +11,7 @@ use trireme_client::{Change, Client, Event, Informer, Known, Tasks, Wakes};
 use super::storage::StorageInformers;
 use super::{Scheduler, replicas};
 use crate::hints::{ClusterEvent, StorageEvent};
-use crate::model::{PodInfo, SlimPod};
+use crate::model::{PodInfo, SlimPod, trim_node, trim_replica_set};
 
 /// What the scheduler watches.
 #[derive(Debug, Clone)]
@@ -38,11 +38,11 @@ impl Informers {
             .start(tasks);
         Self {
             pods,
-            nodes: all(client, tasks),
+            nodes: Informer::builder(client).transform(trim_node).start(tasks),
             namespaces: all(client, tasks),
             services: Informer::builder(client).index(replicas::BY_SELECTOR, replicas::selector_index).start(tasks),
             replication_controllers: all(client, tasks),
-            replica_sets: all(client, tasks),
+            replica_sets: Informer::builder(client).transform(trim_replica_set).start(tasks),
             stateful_sets: all(client, tasks),
             budgets: all(client, tasks),
             storage: StorageInformers::start(client, tasks),

@@ -67,7 +67,7 @@ impl Scheduler {
                     let text = format!("Preempted by pod {} on node {}", pod.uid(), victim.node_name());
                     let what = ("Preempted", "Preempting");
                     let preemptor = Some(reference(pod.pod.as_ref()));
-                    recorder.event(victim.pod.as_ref(), preemptor, EventType::Normal, what, text);
+                    recorder.event(&victim.stub(), preemptor, EventType::Normal, what, text);
                 }
                 warn_on_error(&victim, "failed to delete preemption victim", deleted.map(|_| ()));
             }

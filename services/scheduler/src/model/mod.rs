@@ -7,11 +7,12 @@ pub mod resources;
 mod slim;
 mod storage;
 pub mod taints;
+mod wire;
 
 pub use node::NodeInfo;
 pub use pod::{HostPort, PodClaim, PodInfo};
 pub use resources::Resources;
-pub(crate) use slim::SlimPod;
+pub(crate) use slim::{SlimPod, trim_node, trim_replica_set};
 pub use storage::Storage;
 
 use std::collections::BTreeMap;

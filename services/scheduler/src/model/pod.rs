@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Toleration};
-use trireme_client::ObjectKey;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use trireme_client::{Object as _, ObjectKey};
 
+use super::LabelMap;
 use super::affinity::{NodeAffinity, PodAffinity};
 use super::resources::{self, Resources};
-use super::{LabelMap, no_labels};
 
 /// A pod, and what scheduling needs of it.
 #[derive(Debug, Clone)]
 pub struct PodInfo {
-    /// The Pod. The informer's copy lacks the fields from which the others here are computed.
+    /// The Pod. The informer's copy lacks the fields from which the others here are computed, and is empty once the
+    /// Pod is bound.
     pub pod: Arc<Pod>,
     /// Its resource requests.
     pub requests: Resources,
@@ -29,6 +31,22 @@ pub struct PodInfo {
     pub images: Vec<String>,
     /// The distinct claims of its volumes.
     pub claims: Vec<PodClaim>,
+    summary: Summary,
+}
+
+/// The fields that are still read once a Pod is bound.
+#[derive(Debug, Clone)]
+struct Summary {
+    namespace: Box<str>,
+    name: Box<str>,
+    uid: Box<str>,
+    revision: i64,
+    labels: LabelMap,
+    node_name: Box<str>,
+    priority: i32,
+    start_time: Option<Timestamp>,
+    is_terminating: bool,
+    is_preempted: bool,
 }
 
 /// A PersistentVolumeClaim that a Pod uses.
@@ -67,6 +85,7 @@ impl PodInfo {
             pod_affinity: PodAffinity::of(spec.affinity.as_ref(), namespace),
             images: images(spec),
             claims: claims(spec, &ObjectKey::of(&pod.metadata)),
+            summary: Summary::of(&pod, spec),
             pod,
         }
     }
@@ -84,27 +103,43 @@ impl PodInfo {
 
     /// Namespace and name.
     pub fn key(&self) -> ObjectKey {
-        ObjectKey::of(&self.pod.metadata)
+        ObjectKey::new(self.namespace(), self.name())
+    }
+
+    pub(crate) fn revision(&self) -> i64 {
+        self.summary.revision
+    }
+
+    /// A Pod with only the metadata that an Event refers to.
+    pub(crate) fn stub(&self) -> Pod {
+        let metadata = ObjectMeta {
+            namespace: Some(self.namespace().to_owned()),
+            name: Some(self.name().to_owned()),
+            uid: Some(self.uid().to_owned()),
+            resource_version: Some(self.revision().to_string()),
+            ..ObjectMeta::default()
+        };
+        Pod { metadata, ..Pod::default() }
     }
 
     /// The uid.
     pub fn uid(&self) -> &str {
-        self.pod.metadata.uid.as_deref().unwrap_or_default()
+        &self.summary.uid
     }
 
     /// The name.
     pub fn name(&self) -> &str {
-        self.pod.metadata.name.as_deref().unwrap_or_default()
+        &self.summary.name
     }
 
     /// The namespace.
     pub fn namespace(&self) -> &str {
-        self.pod.metadata.namespace.as_deref().unwrap_or_default()
+        &self.summary.namespace
     }
 
     /// The labels.
     pub fn labels(&self) -> &LabelMap {
-        self.pod.metadata.labels.as_ref().unwrap_or(no_labels())
+        &self.summary.labels
     }
 
     /// The specification, if there is one.
@@ -114,12 +149,12 @@ impl PodInfo {
 
     /// Its priority.
     pub fn priority(&self) -> i32 {
-        self.spec().and_then(|spec| spec.priority).unwrap_or_default()
+        self.summary.priority
     }
 
     /// The node that it is bound to; empty if none.
     pub fn node_name(&self) -> &str {
-        self.spec().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+        &self.summary.node_name
     }
 
     /// The node on which it is preempting other Pods; empty if none.
@@ -134,7 +169,12 @@ impl PodInfo {
 
     /// Whether it has a deletion timestamp.
     pub fn is_terminating(&self) -> bool {
-        self.pod.metadata.deletion_timestamp.is_some()
+        self.summary.is_terminating
+    }
+
+    /// Whether it is terminating because a scheduler has preempted it.
+    pub(crate) fn is_preempted(&self) -> bool {
+        self.summary.is_terminating && self.summary.is_preempted
     }
 
     /// Whether it has scheduling gates.
@@ -144,13 +184,39 @@ impl PodInfo {
 
     /// When it started or, failing that, was created.
     pub fn start_time(&self) -> Option<Timestamp> {
-        let started = self.pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-        started.or(self.pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
+        self.summary.start_time
     }
 
     /// Whether its preemption policy lets it evict other Pods.
     pub fn may_preempt(&self) -> bool {
         self.spec().and_then(|spec| spec.preemption_policy.as_deref()) != Some("Never")
+    }
+}
+
+// === impl Summary ===
+
+impl Summary {
+    fn of(pod: &Pod, spec: &PodSpec) -> Self {
+        let text = |field: &Option<String>| field.as_deref().unwrap_or_default().into();
+        let (metadata, status) = (&pod.metadata, pod.status.as_ref());
+        let started = status.and_then(|status| status.start_time.as_ref());
+        let mut conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
+        Self {
+            namespace: text(&metadata.namespace),
+            name: text(&metadata.name),
+            uid: text(&metadata.uid),
+            revision: pod.revision(),
+            labels: metadata.labels.clone().unwrap_or_default(),
+            node_name: text(&spec.node_name),
+            priority: spec.priority.unwrap_or_default(),
+            start_time: started.or(metadata.creation_timestamp.as_ref()).map(|time| time.0),
+            is_terminating: metadata.deletion_timestamp.is_some(),
+            is_preempted: conditions.any(|condition| {
+                condition.type_ == "DisruptionTarget"
+                    && condition.status == "True"
+                    && condition.reason.as_deref() == Some("PreemptionByScheduler")
+            }),
+        }
     }
 }
 

@@ -1,42 +1,40 @@
-//! The Pod that the informer caches.
+//! What the informers cache of Pods, nodes and ReplicaSets.
 //!
-//! k8s-openapi stores every optional struct inline, so each container takes over 2 kB and each volume over 3 kB. What
-//! scheduling needs of them is computed once, on decoding, and they are dropped.
+//! k8s-openapi stores every optional struct inline, so even an empty Pod takes over 2 kB, and so does each container and
+//! volume. What scheduling needs is computed once, on decoding. A pending Pod then keeps only the fields that an attempt
+//! reads, and a bound Pod keeps none.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use k8s_openapi::api::core::v1::{Affinity, Pod, PodSpec, PodStatus};
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::{Affinity, Node, NodeSpec, NodeStatus, Pod, PodSpec, PodStatus};
 use serde::Deserialize;
 use trireme_client::Kept;
 use trireme_machinery::shard::Identity;
 
-use super::PodInfo;
+use super::{PodInfo, wire};
 
 #[derive(Debug, Clone, Deserialize)]
-#[serde(from = "Pod")]
+#[serde(from = "wire::Pod")]
 pub(crate) struct SlimPod(pub(crate) Arc<PodInfo>);
 
-impl From<Pod> for SlimPod {
-    fn from(pod: Pod) -> Self {
-        let mut info = PodInfo::new(Arc::new(pod));
-        let is_pending = info.node_name().is_empty();
-        let pod = Arc::make_mut(&mut info.pod);
-        pod.metadata.annotations = None;
-        pod.metadata.managed_fields = None;
-        pod.spec = pod.spec.take().map(|spec| slim_spec(spec, is_pending));
-        pod.status = pod.status.take().map(|status| slim_status(status, is_pending));
-        if !is_pending {
-            pod.metadata.owner_references = None;
+impl From<wire::Pod> for SlimPod {
+    fn from(pod: wire::Pod) -> Self {
+        static EMPTY: LazyLock<Arc<Pod>> = LazyLock::new(Arc::default);
+        let mut info = PodInfo::new(Arc::new(pod.into()));
+        if info.node_name().is_empty() {
+            let pod = Arc::make_mut(&mut info.pod);
+            pod.metadata.labels = None;
+            pod.spec = pod.spec.take().map(pending_spec);
+            pod.status = pod.status.take().map(pending_status);
+        } else {
+            info.pod = EMPTY.clone();
         }
         Self(Arc::new(info))
     }
 }
 
-fn slim_spec(spec: PodSpec, is_pending: bool) -> PodSpec {
-    let placed = PodSpec { node_name: spec.node_name, priority: spec.priority, ..PodSpec::default() };
-    if !is_pending {
-        return placed;
-    }
+fn pending_spec(spec: PodSpec) -> PodSpec {
     PodSpec {
         affinity: spec.affinity.map(|all| Affinity { node_affinity: all.node_affinity, ..Affinity::default() }),
         preemption_policy: spec.preemption_policy,
@@ -44,28 +42,26 @@ fn slim_spec(spec: PodSpec, is_pending: bool) -> PodSpec {
         scheduling_gates: spec.scheduling_gates,
         tolerations: spec.tolerations,
         topology_spread_constraints: spec.topology_spread_constraints,
-        ..placed
+        ..PodSpec::default()
     }
 }
 
-fn slim_status(status: PodStatus, is_pending: bool) -> PodStatus {
-    let wanted = if is_pending { "PodScheduled" } else { "DisruptionTarget" };
-    let condition = status.conditions.into_iter().flatten().find(|condition| condition.type_ == wanted);
+fn pending_status(status: PodStatus) -> PodStatus {
+    let condition = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "PodScheduled");
     PodStatus {
         conditions: condition.map(|condition| vec![condition]),
         nominated_node_name: status.nominated_node_name,
-        start_time: status.start_time,
         ..PodStatus::default()
     }
 }
 
 impl Kept for SlimPod {
     fn identity(&self) -> Identity<'_> {
-        self.0.pod.identity()
+        Identity { namespace: self.0.namespace(), name: self.0.name(), uid: self.0.uid() }
     }
 
     fn revision(&self) -> i64 {
-        self.0.pod.revision()
+        self.0.revision()
     }
 
     fn is_deleting(&self) -> bool {
@@ -73,21 +69,67 @@ impl Kept for SlimPod {
     }
 }
 
+/// Drops the fields of a node that scheduling does not read.
+pub(crate) fn trim_node(node: &mut Node) {
+    node.metadata.annotations = None;
+    node.spec = node.spec.take().map(|NodeSpec { taints, unschedulable, .. }| NodeSpec {
+        taints,
+        unschedulable,
+        ..NodeSpec::default()
+    });
+    node.status = node.status.take().map(|NodeStatus { allocatable, images, .. }| NodeStatus {
+        allocatable,
+        images,
+        ..NodeStatus::default()
+    });
+}
+
+/// Drops the bulk of a ReplicaSet: only its selector is read.
+pub(crate) fn trim_replica_set(set: &mut ReplicaSet) {
+    (set.metadata.labels, set.metadata.annotations, set.spec.template) = (None, None, None);
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::pod;
+    use crate::testing::{PodBuilder, pod};
+
+    fn detailed() -> PodBuilder {
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}, {"name": "w", "emptyDir": {}},
+            {"name": "x", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}}]);
+        let sidecar =
+            json!({"name": "s", "image": "s", "restartPolicy": "Always", "resources": {"requests": {"cpu": "1"}}});
+        let term = json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]});
+        let preempted = json!({"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"});
+        (pod("p").label("a", "b").cpu("2").port(json!({"containerPort": 1, "hostPort": 2})).priority(7).terminating())
+            .set(&["metadata", "resourceVersion"], "9".into())
+            .set(&["spec", "volumes"], volumes)
+            .set(&["spec", "initContainers"], json!([sidecar]))
+            .set(&["spec", "overhead"], json!({"cpu": "10m"}))
+            .set(&["spec", "resources"], json!({"requests": {"memory": "1Gi"}}))
+            .set(&["spec", "nodeSelector"], json!({"disk": "ssd"}))
+            .set(&["spec", "affinity", "podAffinity"], term)
+            .set(&["spec", "tolerations"], json!([{}]))
+            .set(&["status"], json!({"startTime": "2026-01-01T00:00:00Z", "conditions": [preempted]}))
+    }
+
+    /// Everything but the API object.
+    fn derived(pod: &PodInfo) -> String {
+        let mut pod = pod.clone();
+        pod.pod = Arc::default();
+        format!("{pod:?}")
+    }
 
     #[test]
-    fn containers_and_volumes_are_dropped_but_still_count() {
-        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
-        let full = pod("p").cpu("2").set(&["spec", "volumes"], volumes).set(&["spec", "tolerations"], json!([{}]));
-        let SlimPod(slim) = Arc::unwrap_or_clone(full.build()).into();
-        let spec = slim.spec().unwrap();
-        assert!(spec.containers.is_empty() && spec.volumes.is_none());
-        assert_eq!((slim.requests.milli_cpu, slim.tolerations().len()), (2000, 1));
-        assert_eq!([&slim.images[0], &slim.claims[0].key.name], ["img:1", "data"]);
+    fn a_slim_pod_has_the_derived_values_of_the_whole_pod() {
+        for (node, tolerations) in [("", 1), ("n1", 0)] {
+            let SlimPod(slim) = serde_json::from_value(detailed().on(node).json()).unwrap();
+            assert_eq!(derived(&slim), derived(&detailed().on(node).info()));
+            assert!(slim.spec().is_none_or(|spec| spec.containers.is_empty() && spec.volumes.is_none()));
+            assert_eq!((slim.requests.milli_cpu, slim.claims.len(), slim.revision()), (3010, 2, 9));
+            assert_eq!(slim.tolerations().len(), tolerations);
+        }
     }
 }

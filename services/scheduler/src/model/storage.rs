@@ -19,7 +19,8 @@ pub struct Storage {
     pub(crate) drivers: AssumeCache<CSIDriver>,
     pub(crate) csi_nodes: AssumeCache<CSINode>,
     pub(crate) capacities: AssumeCache<CSIStorageCapacity>,
-    pub(crate) attachments: AssumeCache<VolumeAttachment>,
+    /// By node and name.
+    attachments: BTreeMap<(String, String), Arc<VolumeAttachment>>,
 }
 
 impl Storage {
@@ -32,8 +33,23 @@ impl Storage {
             StorageEvent::Driver(change) => self.drivers.apply(change),
             StorageEvent::CsiNode(change) => self.csi_nodes.apply(change),
             StorageEvent::Capacity(change) => self.capacities.apply(change),
-            StorageEvent::Attachment(change) => self.attachments.apply(change),
+            StorageEvent::Attachment(change) => self.apply_attachment(change),
         }
+    }
+
+    fn apply_attachment(&mut self, change: &Change<VolumeAttachment>) {
+        let key = |attachment: &VolumeAttachment| (attachment.spec.node_name.clone(), attachment.key().name);
+        if let Change::Updated { old, .. } | Change::Deleted(old) = change {
+            self.attachments.remove(&key(old));
+        }
+        if let Change::Added(new) | Change::Updated { new, .. } = change {
+            self.attachments.insert(key(new), new.clone());
+        }
+    }
+
+    pub(crate) fn attachments_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a Arc<VolumeAttachment>> {
+        let from = self.attachments.range((node.to_owned(), String::new())..);
+        from.take_while(move |((name, _), _)| name == node).map(|(_, attachment)| attachment)
     }
 
     /// Those of the Pod's claims that exist.

@@ -83,8 +83,7 @@ impl RequestedVolumes<'_> {
     fn exceeds(&self, node: &NodeInfo, driver: &str, limit: usize) -> bool {
         let storage = self.storage;
         let used = node.pods().iter().flat_map(|pod| volumes_of(pod, storage));
-        let attachments = storage.attachments.iter().filter(|attachment| attachment.spec.node_name == node.name());
-        let attached = attachments.filter_map(|attachment| {
+        let attached = storage.attachments_on(node.name()).filter_map(|attachment| {
             csi_volume(storage.volumes.named(attachment.spec.source.persistent_volume_name.as_deref()?)?)
         });
         let present: BTreeSet<_> = used.chain(attached).filter(|volume| volume.driver == driver).collect();

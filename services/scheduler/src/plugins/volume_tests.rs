@@ -41,6 +41,7 @@ impl World {
             "StorageClass" => StorageEvent::Class(added(object)),
             "CSIDriver" => StorageEvent::Driver(added(object)),
             "CSINode" => StorageEvent::CsiNode(added(object)),
+            "VolumeAttachment" => StorageEvent::Attachment(added(object)),
             _ => StorageEvent::Capacity(added(object)),
         };
         self.0.storage_mut().apply(&event);
@@ -168,6 +169,20 @@ fn a_driver_is_limited_only_where_it_is_listed_and_required_only_on_request() {
     assert_eq!(world.outcome("y"), "node(s) exceed max volume count");
     world.set(driver(json!({})));
     assert_eq!(world.outcome("y"), "b");
+}
+
+#[test]
+fn an_attached_volume_counts_against_the_limit_of_its_own_node() {
+    let drivers = json!([{"name": DRIVER, "nodeID": "a", "allocatable": {"count": 1}}]);
+    let csi_node = json!({"kind": "CSINode", "metadata": {"name": "a"}, "spec": {"drivers": drivers}});
+    let attached = with(volume("v", "a"), &["spec", "csi"], json!({"driver": DRIVER, "volumeHandle": "v"}));
+    let attached = with(attached, &["spec", "storageClassName"], "other".into());
+    for (node, outcome) in [("a", "b"), ("b", "a")] {
+        let attachment = json!({"kind": "VolumeAttachment", "metadata": {"name": "v"},
+            "spec": {"attacher": DRIVER, "nodeName": node, "source": {"persistentVolumeName": "v"}}});
+        let mut world = World::new([class(DRIVER), csi_node.clone(), attached.clone(), attachment, claim("x")]);
+        assert_eq!(world.outcome("x"), outcome);
+    }
 }
 
 #[test]
