@@ -19,7 +19,8 @@ pub struct Config {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = clap::ArgAction::Set)]
     pub leader_elect: bool,
     /// Duration of the leader's lease: how long after its last renewal another scheduler takes over.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = trireme_service::args::parse_duration)]
+    #[arg(long = "lease-duration", visible_alias = "claim-duration", value_name = "DURATION", default_value = "10s",
+        value_parser = trireme_service::args::parse_duration)]
     pub claim_duration: Duration,
     /// The listener for the health and metrics endpoints.
     #[command(flatten)]

@@ -44,7 +44,7 @@ pub use config::Config;
 pub use entry::main;
 pub use error::Error;
 
-use trireme_client::{Client, Clock, ShardLease, Tasks, claims, delegation};
+use trireme_client::{Client, Clock, ShardLease, Tasks, delegation, leases};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
@@ -58,7 +58,7 @@ pub async fn run(context: Context, config: Config) -> Result<(), Error> {
     context.serve_secure_pages(&config.serving, config.secure_port, guard).await?;
 
     let host_name = trireme_service::hostname()?;
-    let settings = claims::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);
+    let settings = leases::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);
     let lease = ShardLease::start(&client, settings, &tasks);
     let _scheduler = driver::Scheduler::start(driver::Dependencies {
         client: client.clone(),

@@ -1,16 +1,18 @@
 //! Writes the binding of a Pod, and retries until the outcome is known.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use tracing::Instrument as _;
 use trireme_client::backoff::Backoff;
-use trireme_client::{Client, Error, EventType, Fence, SeriesRecorder, ShardLease, context};
+use trireme_client::{Client, Error, Fence, ShardLease, context};
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::NODE;
 
 use super::SharedPod;
+use super::scheduled_events::ScheduledEvents;
 
 pub(super) const LEASE_LOST: &str = "the scheduler lost its lease";
 
@@ -20,7 +22,7 @@ pub(super) struct Binder {
     /// The lease under which the node was chosen. It is never refreshed: under a later lease, the node's resources may
     /// belong to another Pod.
     pub(super) fence: Fence,
-    pub(super) recorder: SeriesRecorder,
+    pub(super) events: Arc<ScheduledEvents>,
 }
 
 /// Why a pod was not bound.
@@ -37,8 +39,7 @@ impl Binder {
         let bound = self.write(pod, node).instrument(span.clone()).await;
         match &bound {
             Ok(()) => {
-                let text = format!("Successfully assigned {}/{} to {node}", pod.namespace(), pod.name());
-                self.recorder.event(pod.pod.as_ref(), None, EventType::Normal, ("Scheduled", "Binding"), text);
+                self.events.record(pod, node);
                 tracing::info!(pod = %pod.key(), node, "bound pod to node");
             }
             Err(failure) => span.fail(failure.reason.clone()),
@@ -57,7 +58,8 @@ impl Binder {
         let (pods, binding) = (&pods, &binding);
         let write = || {
             let fence = self.fence.clone();
-            let request = pods.create_subresource(pod.name(), "binding", binding);
+            // Unboxed, this large future would be copied into each of the futures that wrap it.
+            let request = Box::pin(pods.create_subresource(pod.name(), "binding", binding));
             async move { context::fenced(fence, request).await.map(drop) }
         };
         match retry_until_known(self.fence.epoch, held, write).await {
@@ -65,11 +67,11 @@ impl Binder {
             Err(Stopped::LeaseLost) => Err(failed(LEASE_LOST)),
             Err(Stopped::Rejected { error, retried }) => {
                 if error.is_claim_lost() {
-                    self.lease.doubt();
+                    self.lease.report_fenced_write();
                 }
                 // An earlier attempt without a response may have succeeded.
                 if retried && error.is_conflict() {
-                    return self.confirm(pod, node, error).await;
+                    return Box::pin(self.confirm(pod, node, error)).await;
                 }
                 Err(Failure { pod_deleted: error.is_not_found(), reason: error.to_string() })
             }

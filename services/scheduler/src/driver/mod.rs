@@ -13,6 +13,7 @@ mod informers;
 mod inputs;
 mod replicas;
 mod report;
+mod scheduled_events;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ use crate::queue::Queue;
 use binding_cycle::Placement;
 use informers::Informers;
 use inputs::{Input, Inputs, Report};
+use scheduled_events::ScheduledEvents;
 
 /// The maximum number of bindings in flight, and the capacity of the channel for their results.
 const MAX_BINDINGS: usize = 100;
@@ -61,6 +63,7 @@ pub(crate) struct Scheduler {
     deps: Dependencies,
     informers: Informers,
     recorder: SeriesRecorder,
+    scheduled_events: Arc<ScheduledEvents>,
     profile: Profile,
     ties: Box<dyn TieBreak>,
     cache: Cache,
@@ -122,6 +125,7 @@ impl Scheduler {
         let informers = Informers::start(&deps.client, &deps.tasks);
         let instance = format!("{}-{}", deps.scheduler_name, deps.host_name);
         let recorder = SeriesRecorder::new(&deps.client, &deps.scheduler_name, &instance, &deps.clock, &deps.tasks);
+        let scheduled_events = Arc::new(ScheduledEvents::new(deps.clone(), instance, recorder.clone()));
         let (runtime, writes) = (Handle::current(), TaskTracker::new());
         // A closed tracker still accepts tasks, and can be waited for whenever it is empty.
         writes.close();
@@ -131,6 +135,7 @@ impl Scheduler {
                 deps: deps.clone(),
                 informers: informers.clone(),
                 recorder: recorder.clone(),
+                scheduled_events: scheduled_events.clone(),
                 profile: Profile::default(),
                 ties: Box::new(AtRandom),
                 cache: Cache::default(),

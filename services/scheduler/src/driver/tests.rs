@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use trireme_client::Config;
-use trireme_client::claims::Holdings;
+use trireme_client::leases::Holdings;
 use trireme_testkit::MockApi;
 use trireme_testkit::poll::{self, TIMEOUT};
 
@@ -63,4 +63,19 @@ async fn a_restart_loses_no_pod_and_overcommits_no_node() {
     add_node(&api, "n2");
     poll::holds("the pending Pod gets the new node", || node_of(&api, "a-too-large") == "n2").await.unwrap();
     assert_eq!(api.creates_received("binding"), 4, "no Pod is bound twice");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_bound_pod_gets_one_event() {
+    let api = MockApi::start().await.unwrap();
+    let (_lease, holdings) = watch::channel(Arc::new(Holdings::new(1, [(0, 1)])));
+    add_node(&api, "n1");
+    add_pod(&api, "a", "1");
+    add_pod(&api, "b", "1");
+    let _scheduler = start(&api, holdings);
+    poll::holds("both Events are written", || api.list("events").len() >= 2).await.unwrap();
+    let mut notes: Vec<_> =
+        api.list("events").iter().map(|event| format!("{} {}", event["reason"], event["note"])).collect();
+    notes.sort();
+    assert_eq!(notes, ["a", "b"].map(|pod| format!(r#""Scheduled" "Successfully assigned default/{pod} to n1""#)));
 }
