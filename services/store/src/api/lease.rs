@@ -74,7 +74,7 @@ impl Lease for Api {
             let gone = LeaseTimeToLiveResponse { header, id: request.id, ttl: -1, ..Default::default() };
             return Ok(Response::new(gone));
         };
-        let keys = if request.keys { lease.keys.iter().cloned().collect() } else { Vec::new() };
+        let keys = if request.keys { lease.keys.iter().map(|key| key.to_vec().into()).collect() } else { Vec::new() };
         let response =
             LeaseTimeToLiveResponse { header, id: request.id, ttl: time.remaining, granted_ttl: time.granted, keys };
         Ok(Response::new(response))

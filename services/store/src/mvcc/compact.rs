@@ -2,9 +2,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use bytes::Bytes;
-
-use super::{State, VersionKey};
+use super::{Key, State, VersionKey, revision_of};
 use crate::error::{Error, Result};
 
 impl State {
@@ -31,11 +29,12 @@ impl State {
         if !self.wants_trim() {
             return;
         }
-        let mut keys: BTreeSet<Bytes> = BTreeSet::new();
+        let mut keys: BTreeSet<Key> = BTreeSet::new();
         let mut upto = self.compacted;
-        for (count, (revision, changes)) in self.log.range(self.trimmed..=self.compacted).enumerate() {
+        let compacted = self.changes_from(self.trimmed).take_while(|(revision, _)| *revision <= self.compacted);
+        for (count, (revision, changes)) in compacted.enumerate() {
             if count == revisions {
-                upto = *revision;
+                upto = revision;
                 break;
             }
             keys.extend(changes.iter().map(|c| c.version.key.clone()));
@@ -44,14 +43,14 @@ impl State {
             self.trim_key(&key, upto);
         }
         // The changes of the compacted revision itself can still be watched.
-        for revision in self.trimmed..upto {
-            self.log.remove(&revision);
+        while self.log.front().is_some_and(|changes| revision_of(changes) < upto) {
+            self.log.pop_front();
         }
         self.trimmed = upto;
     }
 
     /// Drops the versions of a key that are not visible at `upto` or later.
-    fn trim_key(&mut self, key: &Bytes, upto: i64) {
+    fn trim_key(&mut self, key: &Key, upto: i64) {
         let Some(last) = self.version_at(key, upto).cloned() else { return };
         let keep_last = !last.is_deletion() || last.main >= self.compacted;
         let from = (key.clone(), i64::MIN, i64::MIN);

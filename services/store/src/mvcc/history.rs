@@ -1,9 +1,7 @@
 //! Views that combine the latest versions with the older ones.
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::{Bounds, State, Version, VersionKey};
+use super::{Bounds, Key, State, Version, VersionKey};
 
 impl Version {
     /// Its key in the history.
@@ -19,7 +17,7 @@ impl State {
     }
 
     /// The last version of a key, deletions included, at a revision.
-    pub(super) fn version_at(&self, key: &Bytes, at: i64) -> Option<&Arc<Version>> {
+    pub(super) fn version_at(&self, key: &Key, at: i64) -> Option<&Arc<Version>> {
         self.live.get(key).filter(|version| version.main <= at).or_else(|| {
             let (found, version) = self.history.get_prev(&(key.clone(), at, i64::MAX))?;
             (found.0 == *key).then_some(version)
@@ -41,9 +39,9 @@ impl State {
         merge_by_key(changed_since, unchanged).for_each(take);
     }
 
-    fn keys_with_history(&self, bounds: &Bounds) -> impl Iterator<Item = &Bytes> {
+    fn keys_with_history(&self, bounds: &Bounds) -> impl Iterator<Item = &Key> {
         let key_from = |from: VersionKey| self.history.get_next(&from).map(|((key, _, _), _)| key);
-        let first = key_from((bounds.key.clone(), i64::MIN, i64::MIN));
+        let first = key_from((Key::from(&*bounds.key), i64::MIN, i64::MIN));
         std::iter::successors(first, move |key| key_from(((*key).clone(), i64::MAX, i64::MAX)))
             .take_while(|key| bounds.contains(key))
     }

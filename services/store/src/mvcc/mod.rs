@@ -20,7 +20,7 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::{OrdMap, OrdSet};
+use imbl::{OrdMap, OrdSet, Vector};
 use trireme_proto::mvccpb::{Event, KeyValue, event::EventType};
 use trireme_proto::store::v1::Cause;
 
@@ -31,11 +31,14 @@ pub(crate) use txn::{check_put, check_range, check_txn, is_read_only, puts_somet
 /// The revision of an empty store.
 pub(crate) const FIRST_REVISION: i64 = 1;
 
+/// A stored key, which all its versions and the maps share. It is half the size of `Bytes`, and cheaper to clone.
+type Key = Arc<[u8]>;
+
 /// One version of a key: a value, or its deletion.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Version {
     /// The key.
-    pub key: Bytes,
+    pub key: Key,
     /// The revision of its transaction.
     pub main: i64,
     /// Its index within the transaction.
@@ -61,7 +64,7 @@ impl Version {
     /// Converts to the API type.
     pub(crate) fn to_key_value(&self) -> KeyValue {
         KeyValue {
-            key: self.key.clone(),
+            key: Bytes::copy_from_slice(&self.key),
             create_revision: self.create_revision,
             mod_revision: self.main,
             version: self.version,
@@ -106,10 +109,10 @@ pub(crate) struct Lease {
     /// The Raft index of the grant, which distinguishes it from an earlier lease with the same ID.
     pub granted: u64,
     /// The attached keys.
-    pub keys: OrdSet<Bytes>,
+    pub keys: OrdSet<Key>,
 }
 
-type VersionKey = (Bytes, i64, i64);
+type VersionKey = (Key, i64, i64);
 
 /// All data, at one point of the log.
 #[derive(Debug, Clone)]
@@ -124,9 +127,10 @@ pub(crate) struct State {
     pub leases: OrdMap<i64, Lease>,
     /// Raised alarms: member and kind.
     pub alarms: OrdSet<(u64, i32)>,
-    live: OrdMap<Bytes, Arc<Version>>,
+    live: OrdMap<Key, Arc<Version>>,
     history: OrdMap<VersionKey, Arc<Version>>,
-    log: OrdMap<i64, Arc<[Change]>>,
+    /// The changes of each revision, in order.
+    log: Vector<Arc<[Change]>>,
     trimmed: i64,
     size: usize,
     live_size: usize,
@@ -142,7 +146,7 @@ impl Default for State {
             alarms: OrdSet::new(),
             live: OrdMap::new(),
             history: OrdMap::new(),
-            log: OrdMap::new(),
+            log: Vector::new(),
             trimmed: FIRST_REVISION,
             size: 0,
             live_size: 0,
@@ -173,11 +177,17 @@ impl State {
 
     /// The changes of each revision from `revision` on, in order. Those below [`State::first_logged`] are gone.
     pub(crate) fn changes_from(&self, revision: i64) -> impl Iterator<Item = (i64, &Arc<[Change]>)> {
-        self.log.range(revision..).map(|(revision, changes)| (*revision, changes))
+        let (Ok(first) | Err(first)) = self.log.binary_search_by_key(&revision, |changes| revision_of(changes));
+        (first..self.log.len()).map(|index| &self.log[index]).map(|changes| (revision_of(changes), changes))
     }
 
     /// The lowest revision whose changes are all available.
     pub(crate) fn first_logged(&self) -> i64 {
         self.trimmed.max(self.compacted)
     }
+}
+
+/// The revision of a transaction's changes, of which there is at least one.
+fn revision_of(changes: &[Change]) -> i64 {
+    changes.first().map_or(0, |change| change.version.main)
 }

@@ -106,7 +106,7 @@ impl RangeQuery<'_> {
             return version.to_key_value();
         }
         KeyValue {
-            key: version.key.clone(),
+            key: Bytes::copy_from_slice(&version.key),
             create_revision: version.create_revision,
             mod_revision: version.main,
             version: version.version,
@@ -181,7 +181,7 @@ impl State {
     /// Visits the latest version of each key in the bounds, in key order.
     pub(super) fn each_live(&self, bounds: &Bounds, take: &mut impl FnMut(&Arc<Version>)) {
         if bounds.end == End::Single {
-            self.live.get(&bounds.key).into_iter().for_each(take);
+            self.get(&bounds.key).into_iter().for_each(take);
         } else if !bounds.is_empty() {
             self.live.range::<_, [u8]>(bounds.as_range()).for_each(|(_, version)| take(version));
         }

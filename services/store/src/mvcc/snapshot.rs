@@ -9,7 +9,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use trireme_proto::raft::v1::{SnapshotAlarm, SnapshotHead, SnapshotLease, SnapshotMeta, SnapshotVersion};
 
-use super::{Change, Lease, State, Version};
+use super::{Change, Key, Lease, State, Version};
 use crate::error::{Error, Result};
 
 const MAGIC: &[u8; 12] = b"trireme-snap";
@@ -44,7 +44,7 @@ pub(crate) fn write_snapshot(
     write_frame(&mut out, &head)?;
     for version in state.retained_versions() {
         let frame = SnapshotVersion {
-            key: version.key.clone(),
+            key: Bytes::copy_from_slice(&version.key),
             main: version.main,
             sub: version.sub,
             create_revision: version.create_revision,
@@ -124,9 +124,9 @@ impl<R: Read> SnapshotReader<R> {
             Vec::with_capacity(usize::try_from(self.head.versions).unwrap_or_default().min(1 << 20));
         for _ in 0..self.head.versions {
             let v: SnapshotVersion = self.frame()?;
-            let known = versions.last().map(|last| &last.key).filter(|key| **key == v.key).cloned();
+            let known = versions.last().map(|last| &last.key).filter(|key| key[..] == v.key[..]).cloned();
             versions.push(Arc::new(Version {
-                key: known.unwrap_or(v.key),
+                key: known.unwrap_or_else(|| Key::from(&*v.key)),
                 main: v.main,
                 sub: v.sub,
                 create_revision: v.create_revision,
@@ -211,7 +211,7 @@ impl State {
             ..State::default()
         };
         let mut log: std::collections::BTreeMap<i64, Vec<Change>> = Default::default();
-        let mut live: Vec<(Bytes, Arc<Version>)> = Vec::new();
+        let mut live: Vec<(Key, Arc<Version>)> = Vec::new();
         let mut before: Option<Arc<Version>> = None;
         let mut latest: Option<Arc<Version>> = None;
         for version in &versions {
@@ -244,10 +244,10 @@ impl State {
             }
         }
         state.log = log
-            .into_iter()
-            .map(|(revision, mut changes)| {
+            .into_values()
+            .map(|mut changes| {
                 changes.sort_by_key(|c| c.version.sub);
-                (revision, Arc::from(changes))
+                Arc::from(changes)
             })
             .collect();
         state.live = live.into_iter().collect();

@@ -79,8 +79,8 @@ fn a_revoked_lease_takes_its_keys_in_one_revision() {
     state.put(&put("c", "free")).unwrap();
     assert_eq!(reload(&state).leases, state.leases);
     let changes = state.revoke(9).unwrap().unwrap();
-    let keys: Vec<_> = changes.iter().map(|c| c.version.key.clone()).collect();
-    assert_eq!(keys, ["a", "b"]);
+    let keys: Vec<_> = changes.iter().map(|c| &*c.version.key).collect();
+    assert_eq!(keys, [b"a", b"b"]);
     assert_eq!((state.revision, state.keys()), (6, 1));
 }
 

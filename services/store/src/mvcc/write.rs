@@ -4,7 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use trireme_proto::store::v1::Cause;
 
-use super::{Bounds, Change, State, Version};
+use super::{Bounds, Change, Key, State, Version};
 
 /// A write transaction. Its changes are visible in the state immediately; [`WriteTxn::finish`] commits them as a
 /// revision.
@@ -39,7 +39,7 @@ impl<'a> WriteTxn<'a> {
         let main = self.state.revision + 1;
         let (create_revision, version) = before.as_ref().map_or((main, 1), |v| (v.create_revision, v.version + 1));
         let version = Arc::new(Version {
-            key: before.as_ref().map_or_else(|| Bytes::copy_from_slice(key), |v| v.key.clone()),
+            key: before.as_ref().map_or_else(|| Key::from(key), |v| v.key.clone()),
             main,
             sub: self.changes.len() as i64,
             create_revision,
@@ -110,13 +110,13 @@ impl<'a> WriteTxn<'a> {
         }
         let changes: Arc<[Change]> = self.changes.into();
         self.state.revision += 1;
-        self.state.log.insert(self.state.revision, changes.clone());
+        self.state.log.push_back(changes.clone());
         Some(changes)
     }
 }
 
 impl State {
-    fn detach(&mut self, lease: i64, key: &Bytes) {
+    fn detach(&mut self, lease: i64, key: &Key) {
         if let Some(lease) = self.leases.get_mut(&lease).filter(|_| lease != 0) {
             lease.keys.remove(key);
         }
