@@ -14,6 +14,9 @@ use crate::ruleset::Ruleset;
 
 /// The first index of a frontend's local endpoints. Those of the whole cluster start at 0.
 const LOCAL_OFFSET: usize = 1_000_000;
+/// This many consecutive numbers of endpoints share a chain, since pointing a frontend at another chain makes the kernel
+/// validate the whole table.
+const COUNTS_PER_CHAIN: usize = 8;
 
 pub(super) struct Renderer<'a> {
     pub(super) frontend: Frontend,
@@ -54,10 +57,9 @@ impl Renderer<'_> {
             table.map(map, format!("{key} . {index}"), format!("{ip} . {}", endpoint.port()));
             table.set(HAIRPINS, format!("{ip} . {ip}"));
         }
-        let pick = |count| format!("dnat ip to {destination} . numgen random mod {count} offset {offset} map @{map}");
-        // A packet that is in this chain while a transaction removes its index gets the first endpoint.
-        let fallback = (endpoints.len() > 1).then(|| pick(1));
-        std::iter::once(pick(endpoints.len())).chain(fallback).collect()
+        let pick =
+            |modulus| format!("dnat ip to {destination} . numgen random mod {modulus} offset {offset} map @{map}");
+        moduli(endpoints.len()).map(pick).collect()
     }
 
     fn target(&self, endpoint: &Chain) -> Option<SocketAddrV4> {
@@ -66,5 +68,32 @@ impl Renderer<'_> {
 
     fn rules(&self, chain: &Chain) -> impl Iterator<Item = &Rule> {
         self.routing.chains.get(chain).into_iter().flatten()
+    }
+}
+
+/// The ranges from which a chain draws indexes, until one has an endpoint. Every draw treats all endpoints alike, and that
+/// from `count` itself cannot miss. The final 1 serves a packet that is in the chain while its frontend moves to another.
+fn moduli(count: usize) -> impl Iterator<Item = usize> {
+    let largest = count.next_multiple_of(COUNTS_PER_CHAIN);
+    (2..=largest).rev().take(COUNTS_PER_CHAIN).chain([1])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_endpoint_is_equally_likely() {
+        for count in 1..100 {
+            let (mut chances, mut unserved) = (vec![0.0; count], 1.0);
+            for modulus in moduli(count) {
+                let share = unserved / modulus as f64;
+                for chance in chances.iter_mut().take(modulus) {
+                    *chance += share;
+                    unserved -= share;
+                }
+            }
+            assert!(chances.iter().all(|chance| (chance * count as f64 - 1.0).abs() < 1e-9), "{chances:?}");
+        }
     }
 }
