@@ -177,7 +177,7 @@ impl NodeAuthorizer {
         if attributes.name.is_empty() {
             return Err("No Object name found".into());
         }
-        let mut pods = self.pods_of(node, Some(attributes.namespace));
+        let mut pods = self.pods_of(node, attributes.namespace);
         // A pod does not contain the name of an ephemeral volume's claim.
         let may = |pod: &Stored| what == Reference::Claim || names(pod, attributes.name);
         let direct = pods.any(|pod| may(&pod) && references::pod_refers(&pod.value(), what, attributes.name));
@@ -202,15 +202,12 @@ impl NodeAuthorizer {
     fn claimed_on(&self, node: &str, volume: &Value) -> bool {
         let claim = |field: &str| volume.pointer(&format!("/spec/claimRef/{field}")).and_then(Value::as_str);
         let (Some(namespace), Some(name)) = (claim("namespace"), claim("name")) else { return false };
-        self.pods_of(node, Some(namespace)).any(|pod| references::pod_refers(&pod.value(), Reference::Claim, name))
+        self.pods_of(node, namespace).any(|pod| references::pod_refers(&pod.value(), Reference::Claim, name))
     }
 
-    /// The node's pods, read lazily.
-    fn pods_of<'a>(&'a self, node: &'a str, namespace: Option<&'a str>) -> impl Iterator<Item = Arc<Stored>> + 'a {
-        let own = move |pod: &Arc<Stored>| {
-            pod.fields.iter().any(|(field, value)| &**field == "spec.nodeName" && &**value == node)
-        };
-        self.list(self.pods.as_ref(), namespace).filter(own)
+    /// The node's Pods in a namespace.
+    fn pods_of(&self, node: &str, namespace: &str) -> impl Iterator<Item = Arc<Stored>> + use<> {
+        self.pods.as_ref().map(|pods| self.reader.on_node(pods, Some(namespace), node)).into_iter().flatten()
     }
 
     fn list(&self, kind: Option<&Arc<Kind>>, namespace: Option<&str>) -> impl Iterator<Item = Arc<Stored>> + use<> {

@@ -53,6 +53,10 @@ impl Reader for Objects {
         of_kind.map(|(_, stored)| stored.clone()).collect()
     }
 
+    fn on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>> {
+        self.list(kind, namespace).into_iter().filter(|stored| stored.field("spec.nodeName") == node).collect()
+    }
+
     fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
         let kind = Registry::builtin().by_resource("discovery.k8s.io", "v1", "endpointslices").unwrap();
         let mut slices = self.list(&kind, Some(namespace));

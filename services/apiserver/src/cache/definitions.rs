@@ -102,7 +102,7 @@ impl Definitions {
             }
             let defined = custom::define(&definition);
             if let Some(defined) = &defined {
-                let slot = Arc::new(Slot { codec: Codec::of(defined), snapshot: ArcSwap::default() });
+                let slot = Arc::new(Slot::new(Codec::of(defined)));
                 self.next.insert(defined.stored.storage.clone(), slot.clone());
                 changes.push((defined.stored.storage.clone(), Some(slot)));
             }

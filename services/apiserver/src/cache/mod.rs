@@ -33,7 +33,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 use trireme_kinds::Registry;
 use trireme_service::actor::{ActorError, Address};
@@ -142,9 +142,11 @@ pub(crate) struct TooOld {
 
 type Slots = HashMap<String, Arc<Slot>>;
 
+/// The published state of one resource.
 pub(crate) struct Slot {
     codec: Codec,
     snapshot: ArcSwap<Snapshot>,
+    published: Notify,
 }
 
 /// A handle to the cache. It reads published snapshots and requests watches from the writer.
@@ -202,6 +204,19 @@ impl Snapshot {
             None => self.unreadable.iter().find(|(key, _)| key.starts_with(&selection.prefix)),
         };
         found.map_or(Ok(()), |(key, reason)| Err(Error::Unreadable { key: key.to_string(), reason: reason.clone() }))
+    }
+}
+
+// === impl Slot ===
+
+impl Slot {
+    fn new(codec: Codec) -> Self {
+        Self { codec, snapshot: ArcSwap::default(), published: Notify::new() }
+    }
+
+    fn publish(&self, snapshot: Snapshot) {
+        self.snapshot.store(Arc::new(snapshot));
+        self.published.notify_waiters();
     }
 }
 
@@ -275,6 +290,19 @@ impl Cache {
         self.slots.load().get(resource).map_or(0, |slot| slot.snapshot.load().edition)
     }
 
+    /// Waits until a built-in resource has another edition. Writes to other resources do not wake the caller.
+    pub(crate) async fn changed(&self, resource: &str, edition: u64) {
+        let Some(slot) = self.slots.load().get(resource).cloned() else { return std::future::pending().await };
+        // Created before the check, so that it misses no notification.
+        let published = slot.published.notified();
+        if slot.snapshot.load().edition == edition {
+            published.await;
+        }
+        // The head is published last, after the served kinds.
+        let revision = slot.snapshot.load().revision;
+        drop(self.heads().wait_for(|head| head.synced && head.revision >= revision).await);
+    }
+
     /// Announces an object that is about to be written: the value sent to the store, and the object without its
     /// revision and cause. Unannounced and large objects are decoded when their event arrives.
     pub(crate) fn announce_write(&self, value: Bytes, object: Arc<Stored>) {
@@ -339,7 +367,7 @@ mod tests {
             let pod = json!({"metadata": {"name": own, "namespace": namespace}, "spec": {"nodeName": node}});
             codec.make(&key(name), &pod, revision, None)
         };
-        let mut resource = Resource::new(Arc::new(Slot { codec: codec.clone(), snapshot: ArcSwap::default() }));
+        let mut resource = Resource::new(Arc::new(Slot::new(codec.clone())));
         let found = |resource: &mut Resource, prefix: &str, fields: &str| -> Vec<String> {
             resource.publish();
             let selection =

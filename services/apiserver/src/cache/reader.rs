@@ -32,6 +32,12 @@ impl Reader for CacheReader {
         }
     }
 
+    fn on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>> {
+        let prefix = keys::key(&self.root, &kind.storage, namespace.unwrap_or_default(), "");
+        let Some((snapshot, _)) = self.cache.snapshot(&kind.storage) else { return Vec::new() };
+        snapshot.by_node.iter().flat_map(|index| index.under(node, &prefix, "")).cloned().collect()
+    }
+
     fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
         self.cache.slices(namespace, service)
     }

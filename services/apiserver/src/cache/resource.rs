@@ -225,7 +225,7 @@ impl Resource {
     pub(super) fn publish(&mut self) {
         if std::mem::take(&mut self.changed) {
             self.edition = EDITIONS.fetch_add(1, Ordering::Relaxed);
-            self.slot.snapshot.store(Arc::new(self.snapshot()));
+            self.slot.publish(self.snapshot());
         }
     }
 

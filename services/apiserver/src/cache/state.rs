@@ -74,7 +74,7 @@ impl Shared {
     ) -> Self {
         let slots: Slots = codecs(kinds.all)
             .chain(kinds.internal.into_iter().map(Codec::new))
-            .map(|codec| (codec.kind.storage.clone(), Arc::new(Slot { codec, snapshot: ArcSwap::default() })))
+            .map(|codec| (codec.kind.storage.clone(), Arc::new(Slot::new(codec))))
             .collect();
         let mut served = kinds.all.clone();
         for kind in &kinds.disabled {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -47,7 +46,7 @@ pub(crate) fn codec() -> Codec {
 }
 
 pub(crate) fn slot() -> Arc<Slot> {
-    Arc::new(Slot { codec: codec(), snapshot: ArcSwap::default() })
+    Arc::new(Slot::new(codec()))
 }
 
 /// A ConfigMap at a key.

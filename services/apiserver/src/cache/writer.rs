@@ -220,6 +220,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_change_wakes_only_those_who_wait_for_its_resource() {
+        let (cache, mut feeds) = started();
+        let feed = next_feed(&mut feeds).await;
+        feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
+        reached(&cache, 5).await;
+        let changed = |resource| Box::pin(cache.changed(resource, cache.edition(resource)));
+        let (mut waiting, late, secrets) = (changed("configmaps"), changed("configmaps"), changed("secrets"));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        feed.send(created("x", 6)).await.unwrap();
+        timeout(TIMEOUT, waiting).await.unwrap();
+        assert_eq!(names(&cache), ["x"]);
+        timeout(TIMEOUT, late).await.expect("a change before the first poll counts");
+        assert!(secrets.now_or_never().is_none());
+    }
+
+    #[tokio::test]
     async fn watches_end_without_an_error_at_shutdown() {
         let (cache, mut feeds) = started();
         let feed = next_feed(&mut feeds).await;

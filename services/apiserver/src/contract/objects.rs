@@ -15,6 +15,8 @@ pub(crate) trait Reader: Send + Sync {
     fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Stored>>;
     /// The objects of a kind, ordered by key, optionally in one `namespace`.
     fn list(&self, kind: &Kind, namespace: Option<&str>) -> Vec<Arc<Stored>>;
+    /// Like [`Self::list`], for the objects whose `spec.nodeName` is `node`. This is an index lookup, not a scan.
+    fn on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>>;
     /// The EndpointSlices of a Service, ordered by key. This is an index lookup, not a scan.
     fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>>;
     /// A counter that changes whenever the kind's visible objects change: after an event, and after a value is

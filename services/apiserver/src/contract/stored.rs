@@ -31,8 +31,8 @@ pub(crate) struct Summary {
     pub(crate) annotations: Option<BTreeMap<String, String>>,
 }
 
-/// Names and their values.
-pub(crate) type Pairs = Box<[(Box<str>, Box<str>)]>;
+/// Names and their values. The copies of a version at other revisions share them.
+pub(crate) type Pairs = Arc<[(Box<str>, Box<str>)]>;
 
 /// A version of an object. Immutable and shared.
 #[derive(Debug, Clone)]

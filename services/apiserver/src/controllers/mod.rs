@@ -187,7 +187,5 @@ async fn run_periodically(
 /// Completes when a kind has changed since an edition. With `None`, never completes.
 async fn changed(cache: &Cache, since: Option<(&Kind, u64)>) {
     let Some((kind, edition)) = since else { return std::future::pending().await };
-    if cache.heads().wait_for(|_| cache.edition(&kind.storage) != edition).await.is_err() {
-        std::future::pending().await
-    }
+    cache.changed(&kind.storage, edition).await;
 }
