@@ -49,8 +49,8 @@ pub struct Config {
     /// Prefix of all keys in the store.
     #[arg(long, default_value = "/registry")]
     pub(crate) etcd_prefix: String,
-    /// Number of objects of a collection that are deleted concurrently.
-    #[arg(long, default_value_t = 1)]
+    /// Number of objects of a collection that are deleted concurrently. Concurrent deletions share the store's fsyncs.
+    #[arg(long, default_value_t = 32)]
     pub(crate) delete_collection_workers: usize,
     /// Store the user of each write with its revision, and serve the change feed that the recorder reads.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
