@@ -10,7 +10,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, names, tree};
 
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
+use crate::contract::{Objects, Stored};
 use crate::pod::{self, items, text};
 
 const DEFAULT: &str = "default";
@@ -34,10 +34,10 @@ impl ServiceAccount {
         Self { objects, accounts }
     }
 
-    async fn account(&self, attributes: &Attributes<'_>, name: &str) -> Result<Value, Status> {
+    async fn account(&self, attributes: &Attributes<'_>, name: &str) -> Result<Arc<Stored>, Status> {
         let namespace = attributes.namespace;
         if let Some(account) = self.objects.reader().get(&self.accounts, namespace, name) {
-            return Ok(account.value());
+            return Ok(account);
         }
         let attempts = if name == DEFAULT { DEFAULT_ATTEMPTS } else { 1 };
         for attempt in 0..attempts {
@@ -45,7 +45,7 @@ impl ServiceAccount {
                 tokio::time::sleep(RETRY).await;
             }
             match self.objects.get(&self.accounts, namespace, name).await {
-                Ok(account) => return Ok(account.value()),
+                Ok(account) => return Ok(account),
                 Err(status) if status.is_not_found() => {}
                 Err(status) => return Err(attributes.forbidden(lookup_failed(namespace, name, &status.message))),
             }
@@ -67,7 +67,11 @@ impl ServiceAccount {
             return Err(attributes.forbidden(reason));
         }
         let account = self.account(attributes, name).await?;
-        limit_secrets(&account, spec, lists).map_err(|reason| attributes.forbidden(reason))
+        // Few accounts have the annotation, and the others need not be parsed.
+        if !account.summary().annotations.is_some_and(|annotations| annotations.contains_key(ENFORCE_SECRETS)) {
+            return Ok(());
+        }
+        limit_secrets(&account.value(), spec, lists).map_err(|reason| attributes.forbidden(reason))
     }
 }
 
@@ -88,7 +92,7 @@ impl Plugin for ServiceAccount {
             "" => DEFAULT.to_owned(),
             name => name.to_owned(),
         };
-        let account = self.account(attributes, &name).await?;
+        let account = self.account(attributes, &name).await?.value();
         let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) else { return Ok(()) };
         spec["serviceAccountName"] = json!(name);
         spec["serviceAccount"] = json!(name);
@@ -155,20 +159,23 @@ fn mount_token(spec: &mut Value) {
         }
     }
     if is_new && used {
-        tree::push(&mut spec["volumes"], json!({"name": volume, "projected": token_source()}));
+        tree::push(&mut spec["volumes"], token_volume(&volume));
     }
 }
 
-fn token_source() -> Value {
+fn token_volume(name: &str) -> Value {
     json!({
-        "defaultMode": 0o644,
-        "sources": [
-            {"serviceAccountToken": {"expirationSeconds": 3607, "path": "token"}},
-            {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
-            {"downwardAPI": {"items": [
-                {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}},
-            ]}},
-        ],
+        "name": name,
+        "projected": {
+            "defaultMode": 0o644,
+            "sources": [
+                {"serviceAccountToken": {"expirationSeconds": 3607, "path": "token"}},
+                {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
+                {"downwardAPI": {"items": [
+                    {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}},
+                ]}},
+            ],
+        },
     })
 }
 

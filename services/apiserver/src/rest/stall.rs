@@ -2,30 +2,30 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Drops `stream` at the deadline. actix does not poll a body while its connection is full, so a separate task on the
 /// same thread has to do that. A client that reads again finds the end after the items that were already sent.
 pub(super) fn drop_at<S: Stream + 'static>(deadline: Instant, stream: S) -> impl Stream<Item = S::Item> {
-    let slot = Rc::new(RefCell::new(Some(Box::pin(stream))));
+    let slot = Rc::new(RefCell::new(Some((Box::pin(stream), Waker::noop().clone()))));
     let shared = Rc::clone(&slot);
-    let mut timer = AbortOnDropHandle::new(tokio::task::spawn_local(async move {
+    let timer = AbortOnDropHandle::new(tokio::task::spawn_local(async move {
         sleep_until(deadline).await;
-        drop(shared.take());
+        if let Some((_, reader)) = shared.take() {
+            reader.wake();
+        }
     }));
     futures::stream::poll_fn(move |cx| {
+        // The timer lives as long as the stream.
+        let _timer = &timer;
         let mut slot = slot.borrow_mut();
-        let Some(stream) = slot.as_mut() else { return Poll::Ready(None) };
-        let next = stream.poll_next_unpin(cx);
-        if next.is_pending() && timer.poll_unpin(cx).is_ready() {
-            *slot = None;
-            return Poll::Ready(None);
-        }
-        next
+        let Some((stream, reader)) = slot.as_mut() else { return Poll::Ready(None) };
+        reader.clone_from(cx.waker());
+        stream.poll_next_unpin(cx)
     })
 }
 
