@@ -44,7 +44,7 @@ fn batches(count: usize, is_wanted: impl Fn() -> bool) -> impl Iterator<Item = u
 
 impl PodMaker {
     /// Creates Pods in batches that double while all succeed, so that a rejection, such as by a quota, occurs once and
-    /// not a hundred times. It stops early if they are no longer wanted.
+    /// not a hundred times. It stops early if they are no longer wanted, or if the namespace is terminating.
     pub(crate) async fn create<O: Known>(
         &self,
         owner: &O,
@@ -56,13 +56,16 @@ impl PodMaker {
         for size in batches(count, is_wanted) {
             let pods: Vec<_> = numbers.by_ref().take(size).map(&make).collect();
             let results = join_all(pods.iter().map(|pod| self.create_one(owner, pod))).await;
-            results.into_iter().collect::<Result<Vec<()>, _>>()?;
+            match results.into_iter().collect::<Result<(), _>>() {
+                Err(error) if error.is_namespace_terminating() => break,
+                other => other?,
+            }
         }
         Ok(())
     }
 
     /// Creates one Pod.
-    pub(crate) async fn create_one<O: Known>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
+    async fn create_one<O: Known>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
         let namespace = owner.meta().namespace.clone().unwrap_or_default();
         match self.client.namespaced(namespace).create_certainly(pod).await {
             Ok(created) => {
@@ -71,7 +74,7 @@ impl PodMaker {
                 Ok(())
             }
             // Creates are expected to fail in a terminating namespace.
-            Err(error) if error.is_namespace_terminating() => Ok(()),
+            Err(error) if error.is_namespace_terminating() => Err(error),
             Err(error) => {
                 self.events.event(owner, EventType::Warning, "FailedCreate", format!("Error creating: {error}"));
                 Err(error)

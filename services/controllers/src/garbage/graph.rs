@@ -85,9 +85,8 @@ impl Graph {
     /// All dependents of this owner.
     pub(super) fn dependents(&self, uid: &str) -> Vec<Found> {
         let of = |informer: &Informer<Vertex>| {
-            let resource = informer.resource().clone();
             let found = informer.store().by_index(OWNER, uid).into_iter();
-            found.map(move |object| Found { resource: resource.clone(), object }).collect::<Vec<_>>()
+            found.map(|object| Found { resource: informer.resource().clone(), object }).collect::<Vec<_>>()
         };
         self.informers.values().flat_map(of).collect()
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::json;
 use trireme_client::{
-    Action, Client, Clock, Controller, DeleteParams, Error, ListParams, Object, ObjectKey, PostParams, Propagation,
-    ReconcileError, Reconciler, Served, Store,
+    Action, Api, Client, Clock, Controller, DeleteParams, Error, ListParams, MetaObject, Object, ObjectKey, PostParams,
+    Propagation, ReconcileError, Reconciler, Served, Store,
 };
 
 use crate::cluster::Cluster;
@@ -75,6 +75,50 @@ fn finalizers(namespace: &Namespace) -> Vec<String> {
     namespace.spec.as_ref().and_then(|s| s.finalizers.clone()).unwrap_or_default()
 }
 
+async fn list(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
+    Ok(api.list(&ListParams::default()).await?.items)
+}
+
+fn count_live(objects: &[MetaObject]) -> usize {
+    objects.iter().filter(|object| !object.is_deleting()).count()
+}
+
+/// Deletes a collection, and returns what is left. A request for a large collection times out, so it is repeated as long
+/// as it makes progress.
+async fn delete_collection(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
+    let mut live = match list(api).await? {
+        objects if objects.iter().all(Object::is_deleting) => return Ok(objects),
+        objects => count_live(&objects),
+    };
+    let background = DeleteParams::default().propagation(Propagation::Background);
+    while let Err(error) = api.delete_collection(&background, &ListParams::default()).await {
+        if !error.is_outcome_unknown() {
+            return Err(error);
+        }
+        let before = std::mem::replace(&mut live, count_live(&list(api).await?));
+        if live >= before {
+            return Err(error);
+        }
+    }
+    list(api).await
+}
+
+/// Like [`delete_collection`], for a resource that lacks that verb.
+async fn delete_each(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
+    let objects = list(api).await?;
+    if objects.iter().all(Object::is_deleting) {
+        return Ok(objects);
+    }
+    for object in objects.iter().filter(|object| !object.is_deleting()) {
+        let params = DeleteParams::uid(object.uid()).propagation(Propagation::Background);
+        match api.delete(&object.key().name, &params).await {
+            Err(error) if error.is_not_found() || error.is_conflict() => {}
+            other => drop(other?),
+        }
+    }
+    list(api).await
+}
+
 impl Namespaces {
     /// Deletes all that it can, and returns what is left.
     async fn empty(&self, namespace: &str) -> Result<Found, Error> {
@@ -101,27 +145,9 @@ impl Namespaces {
 
     async fn delete_all(&self, namespace: &str, served: &Served, found: &mut Found) {
         let api = self.client.metadata(&served.resource, namespace);
-        let everything = ListParams::default();
-        let round = async {
-            let before = api.list(&everything).await?.items;
-            if before.iter().all(Object::is_deleting) {
-                return Ok(before);
-            }
-            let background = DeleteParams::default().propagation(Propagation::Background);
-            if served.takes(&["deletecollection"]) {
-                api.delete_collection(&background, &everything).await?;
-            } else {
-                for object in before.iter().filter(|o| !o.is_deleting()) {
-                    let params = DeleteParams::uid(object.uid()).propagation(Propagation::Background);
-                    match api.delete(&object.key().name, &params).await {
-                        Err(error) if error.is_not_found() || error.is_conflict() => {}
-                        other => drop(other?),
-                    }
-                }
-            }
-            Ok::<_, Error>(api.list(&everything).await?.items)
-        };
-        match round.await {
+        let left =
+            if served.takes(&["deletecollection"]) { delete_collection(&api).await } else { delete_each(&api).await };
+        match left {
             Ok(left) if left.is_empty() => {}
             Ok(left) => {
                 // Upstream's format, which has a trailing dot for the core group.
