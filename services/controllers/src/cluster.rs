@@ -41,7 +41,7 @@ pub(crate) const POD_CONTROLLER: &str = "controller";
 pub(crate) const POD_NODE: &str = "node";
 /// Index of pods by `namespace/claim` of each claim that their volumes name.
 pub(crate) const POD_CLAIM: &str = "claim";
-/// Index of ReplicaSets, ReplicationControllers and Jobs by the uid of their controller.
+/// Index of ReplicaSets, ReplicationControllers and Jobs, with the same values as [`POD_CONTROLLER`].
 pub(crate) const OWNER: &str = "owner";
 /// Index of all claims by the volume that they name; those that name none are at the empty string.
 pub(crate) const CLAIM_VOLUME: &str = "volume";
@@ -55,10 +55,30 @@ pub(crate) fn orphans_of(namespace: &str) -> String {
     format!("orphans/{namespace}")
 }
 
+/// An object's value in the [`POD_CONTROLLER`] or [`OWNER`] index.
+fn by_controller(object: &impl Known) -> Vec<String> {
+    match owner::controller_of(object.meta()) {
+        Some(reference) => vec![reference.uid.clone()],
+        None => vec![orphans_of(object.identity().namespace)],
+    }
+}
+
 /// The Pods that an owner controls, and the orphans that it might adopt.
 pub(crate) fn candidate_pods(pods: &Store<Pod>, owner: &impl Kept) -> Vec<Arc<Pod>> {
-    let mut candidates = pods.by_index(POD_CONTROLLER, owner.uid());
-    candidates.extend(pods.by_index(POD_CONTROLLER, &orphans_of(&owner.key().namespace)));
+    candidates(pods, POD_CONTROLLER, owner)
+}
+
+/// The ReplicaSets that a Deployment controls, and the orphans that it might adopt.
+pub(crate) fn candidate_sets(sets: &Store<ReplicaSet>, owner: &Deployment) -> Vec<Arc<ReplicaSet>> {
+    candidates(sets, OWNER, owner)
+}
+
+fn candidates<K: Kept>(objects: &Store<K>, index: &'static str, owner: &impl Kept) -> Vec<Arc<K>> {
+    let mut candidates = objects.by_index(index, owner.uid());
+    let namespace = owner.identity().namespace;
+    // An owner reference that crosses namespaces is invalid.
+    candidates.retain(|object| object.identity().namespace == namespace);
+    candidates.extend(objects.by_index(index, &orphans_of(namespace)));
     candidates
 }
 
@@ -189,8 +209,7 @@ impl Cluster {
     }
 
     fn owned<K: Known>(&self) -> Informer<K> {
-        let owner = |set: &K| owner::controller_of(set.meta()).map(|r| r.uid.clone()).into_iter().collect();
-        self.sharded().index(OWNER, owner).start(&self.tasks)
+        self.sharded().index(OWNER, by_controller).start(&self.tasks)
     }
 
     pub(crate) fn daemon_sets(&self) -> Informer<DaemonSet> {
@@ -218,14 +237,10 @@ impl Cluster {
     }
 
     pub(crate) fn pods(&self) -> Informer<Pod> {
-        let controller = |pod: &Pod| match owner::controller_of(&pod.metadata) {
-            Some(reference) => vec![reference.uid.clone()],
-            None => vec![orphans_of(pod.metadata.namespace.as_deref().unwrap_or_default())],
-        };
         let node = |pod: &Pod| pod.spec.as_ref().and_then(|s| s.node_name.clone()).into_iter().collect();
         let claims = |pod: &Pod| pods::claims(pod).map(|claim| claim.key.to_string()).collect();
         let start = || {
-            let pods = self.sharded().index(POD_CONTROLLER, controller).index(POD_NODE, node);
+            let pods = self.sharded().index(POD_CONTROLLER, by_controller).index(POD_NODE, node);
             pods.index(POD_CLAIM, claims).start(&self.tasks)
         };
         self.informers.shared(start)
@@ -374,5 +389,39 @@ impl Cluster {
         informer: impl FnOnce(Builder<K>) -> Builder<K>,
     ) -> Informer<K> {
         self.within_lead(informer(Informer::<K>::dynamic(&self.reader, resource))).start(&self.tasks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use trireme_client::informer::IndexFn;
+    use trireme_machinery::labels::Selector;
+
+    use super::*;
+
+    #[test]
+    fn the_owner_index_finds_what_a_scan_of_the_namespace_finds() {
+        let mut sets: Vec<ReplicaSet> = Vec::new();
+        for (namespace, app) in [("a", "web"), ("a", "db"), ("b", "web")] {
+            for (uid, controller) in [("mine", true), ("mine", false), ("other", true)] {
+                let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d", "uid": uid, "controller": controller});
+                let name = format!("{app}-{uid}-{controller}");
+                let meta =
+                    json!({"name": name, "namespace": namespace, "labels": {"app": app}, "ownerReferences": [owner]});
+                sets.push(serde_json::from_value(json!({"metadata": meta})).unwrap());
+            }
+        }
+        let index: IndexFn<ReplicaSet> = Arc::new(by_controller);
+        let sets = Store::of(vec![(OWNER, index)], sets);
+        let meta = json!({"name": "d", "namespace": "a", "uid": "mine"});
+        let deployment: Deployment = serde_json::from_value(json!({"metadata": meta})).unwrap();
+        let sort = |sets| {
+            let sorted = owner::sort(&deployment, &Selector::parse("app=web").unwrap(), sets);
+            [sorted.mine, sorted.adopt, sorted.release]
+        };
+        let indexed = sort(candidate_sets(&sets, &deployment));
+        assert_eq!(indexed, sort(sets.in_namespace("a")));
+        assert_eq!(indexed.map(|sets| sets.len()), [1, 1, 1]);
     }
 }

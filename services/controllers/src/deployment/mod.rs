@@ -22,7 +22,7 @@ use trireme_client::{
     ReconcileError, Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, POD_CONTROLLER};
+use crate::cluster::{Cluster, POD_CONTROLLER, candidate_sets};
 use crate::common::{adopt, owner, pods, selector};
 use crate::slim::Pod;
 use plan::{Observed, Plan, Write};
@@ -79,7 +79,7 @@ impl Reconciler for Deployments {
             self.events.event(&*deployment, EventType::Warning, "SelectingAll", text);
             return Ok(Action::Done);
         }
-        let sorted = owner::sort(&*deployment, &selector::of(&spec.selector), self.sets.in_namespace(&key.namespace));
+        let sorted = owner::sort(&*deployment, &selector::of(&spec.selector), candidate_sets(&self.sets, &deployment));
         let sets = adopt::settle(&self.client, &*deployment, sorted).await?;
         let running =
             |set: &ReplicaSet| self.pods.by_index(POD_CONTROLLER, set.uid()).iter().any(|p| !pods::is_finished(p));
