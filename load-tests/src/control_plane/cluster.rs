@@ -1,0 +1,160 @@
+//! A whole control plane: store, API server, controllers and scheduler.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use tempfile::TempDir;
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
+use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pair, Pki};
+use trireme_proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
+use trireme_testkit::ports;
+
+use super::Peers;
+use crate::harness::{
+    client::Client,
+    server::{Binaries, Process, Server},
+};
+
+/// The components, in the order of [`Cluster::pids`].
+pub(super) const COMPONENTS: [&str; 4] = ["store", "API server", "controllers", "scheduler"];
+
+/// Gives kube-apiserver the concurrency that Trireme has by default. Its own default is 1.
+const KUBE_APISERVER_FLAGS: &[&str] = &["--delete-collection-workers=32"];
+/// Lifts the client rate limits. Leader election is off, because a starved leader exits.
+const KUBE_CLIENT_FLAGS: [&str; 3] = ["--kube-api-qps=100000", "--kube-api-burst=100000", "--leader-elect=false"];
+
+/// The implementation of a control plane.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Side {
+    Trireme,
+    Kubernetes,
+}
+
+/// A running control plane; killed when dropped.
+pub(super) struct Cluster {
+    scheduler: Process,
+    controllers: Process,
+    server: Server,
+    pki: Pki,
+    /// Dropped last.
+    _dir: TempDir,
+}
+
+/// A side's binaries, and the flags in which the sides differ.
+struct Distribution {
+    server: Binaries,
+    controllers: PathBuf,
+    scheduler: PathBuf,
+    api_flags: Vec<String>,
+    /// The flags of both the controllers and the scheduler.
+    client_flags: Vec<String>,
+}
+
+// === impl Distribution ===
+
+impl Distribution {
+    /// Trireme's services, joined over gRPC as `trireme up` does it.
+    fn trireme() -> anyhow::Result<Self> {
+        let (trireme, port) = (trireme_testkit::program()?, ports::reserve()?);
+        let binary = |service: &str| trireme.with_file_name(format!("trireme-{service}"));
+        Ok(Self {
+            server: Binaries { store: binary("store"), store_health: "/readyz", api: binary("apiserver"), own: &[] },
+            controllers: binary("controllers"),
+            scheduler: binary("scheduler"),
+            api_flags: vec![format!("--resources-port={port}")],
+            client_flags: vec![format!("--resources-endpoint=https://127.0.0.1:{port}")],
+        })
+    }
+
+    fn kubernetes(peers: &Peers) -> anyhow::Result<Self> {
+        let binary = |path: &Option<PathBuf>, flag: &str| {
+            path.clone().with_context(|| format!("the Kubernetes side needs --{flag}"))
+        };
+        let (store, api) = (binary(&peers.etcd, "etcd")?, binary(&peers.kube_apiserver, "kube-apiserver")?);
+        Ok(Self {
+            server: Binaries { store, store_health: "/health", api, own: KUBE_APISERVER_FLAGS },
+            controllers: binary(&peers.kube_controller_manager, "kube-controller-manager")?,
+            scheduler: binary(&peers.kube_scheduler, "kube-scheduler")?,
+            api_flags: Vec::new(),
+            client_flags: KUBE_CLIENT_FLAGS.map(str::to_owned).into(),
+        })
+    }
+}
+
+// === impl Cluster ===
+
+impl Cluster {
+    /// Starts all components. The controllers and the scheduler may not be ready yet.
+    pub(super) async fn start(side: Side, peers: &Peers) -> anyhow::Result<Self> {
+        let distribution = match side {
+            Side::Trireme => Distribution::trireme()?,
+            Side::Kubernetes => Distribution::kubernetes(peers)?,
+        };
+        let dir = tempfile::tempdir()?;
+        let pki = Pki::open(dir.path())?;
+        let server = Server::start_with(&distribution.server, &pki, &distribution.api_flags).await?;
+        let start = |binary: &Path, identity: Identity, mut flags: Vec<String>| {
+            let kubeconfig = dir.path().join(format!("{}.kubeconfig", identity.file));
+            client_config(&pki, server.api_port, &identity)?.write(&kubeconfig)?;
+            flags.extend([format!("--kubeconfig={}", kubeconfig.display()), "--secure-port=0".to_owned()]);
+            flags.extend_from_slice(&distribution.client_flags);
+            Process::start(binary, &flags, kubeconfig.with_extension("log"))
+        };
+        let controllers = start(&distribution.controllers, Identity::controllers(), controller_flags(&pki))?;
+        let scheduler = start(&distribution.scheduler, Identity::scheduler(), Vec::new())?;
+        Ok(Self { scheduler, controllers, server, pki, _dir: dir })
+    }
+
+    /// Connects to the API server as an administrator.
+    pub(super) async fn connect(&self) -> anyhow::Result<Client> {
+        self.server.access.connect().await
+    }
+
+    /// The process IDs of the [`COMPONENTS`].
+    pub(super) fn pids(&self) -> [i32; COMPONENTS.len()] {
+        [&self.server.store, &self.server.api, &self.controllers, &self.scheduler].map(Process::pid)
+    }
+
+    /// Discards the store's history before `revision`, as the API server would within ten minutes.
+    pub(super) async fn compact(&self, revision: i64) -> anyhow::Result<()> {
+        let Pair { cert, key } = self.pki.issue(&Identity::apiserver_store_client())?;
+        let tls = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(self.pki.authority(AuthorityName::Store).certificate()))
+            .identity(tonic::transport::Identity::from_pem(std::fs::read(cert)?, std::fs::read(key)?));
+        let endpoint = Endpoint::from_shared(format!("https://127.0.0.1:{}", self.server.store_port))?;
+        let mut store = KvClient::new(endpoint.tls_config(tls)?.connect().await?);
+        store.compact(CompactionRequest { revision, physical: true }).await?;
+        Ok(())
+    }
+}
+
+fn client_config(pki: &Pki, port: u16, identity: &Identity) -> anyhow::Result<Kubeconfig> {
+    let Pair { cert, key } = pki.issue(identity)?;
+    Ok(Kubeconfig {
+        cluster: "benchmark".to_owned(),
+        server: format!("https://127.0.0.1:{port}"),
+        authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
+        user: identity.common_name.clone(),
+        credentials: Credentials::Certificate { cert, key },
+    })
+}
+
+fn controller_flags(pki: &Pki) -> Vec<String> {
+    vec![
+        "--use-service-account-credentials=true".to_owned(),
+        "--allocate-node-cidrs=true".to_owned(),
+        // Room for 16,384 nodes.
+        "--cluster-cidr=10.128.0.0/10".to_owned(),
+        format!("--root-ca-file={}", pki.authority_file(AuthorityName::Cluster).display()),
+        format!("--service-account-private-key-file={}", pki.service_account_key().display()),
+    ]
+}
+
+impl std::fmt::Display for Side {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Trireme => "Trireme",
+            Self::Kubernetes => "Kubernetes",
+        })
+    }
+}

@@ -1,0 +1,163 @@
+//! The resources that each phase used, as Markdown tables.
+
+use std::{fmt, time::Duration};
+
+use super::{
+    Size,
+    cluster::{COMPONENTS, Side},
+};
+use crate::{memory::Memory, processor};
+
+/// The phases of a run, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The Nodes and their Leases are created.
+    Register,
+    /// The controllers make the remaining nodes schedulable.
+    Untaint,
+    /// Only heartbeats, before the Deployments exist.
+    Empty,
+    /// From the first Deployment until the last Pod is bound.
+    Create,
+    /// Only heartbeats, with all Pods.
+    Hold,
+    /// From the namespace's deletion until it is gone.
+    Delete,
+    /// Only heartbeats, after the store was compacted.
+    Compacted,
+}
+
+/// The results of one side at one size.
+pub(super) struct Run {
+    pub(super) side: Side,
+    pub(super) size: Size,
+    pub(super) phases: Vec<(Phase, Usage)>,
+}
+
+/// The results of one phase.
+pub(super) struct Usage {
+    pub(super) seconds: f64,
+    pub(super) components: Vec<Component>,
+    pub(super) slowest_p99: Option<Duration>,
+    /// The number of store revisions.
+    pub(super) writes: i64,
+}
+
+/// The resource usage of one process.
+pub(super) struct Component {
+    cpu_seconds: f64,
+    resident_mib: f64,
+    /// The peak since the process started.
+    peak_mib: f64,
+}
+
+/// The usage of these processes so far.
+pub(super) fn components(pids: [i32; COMPONENTS.len()]) -> anyhow::Result<Vec<Component>> {
+    let sample = |pid| {
+        let (cpu_seconds, resident_mib) = (processor::used(&[pid])?, Memory::of(pid)?.resident);
+        Ok(Component { cpu_seconds, resident_mib, peak_mib: Memory::peak(pid)? })
+    };
+    pids.into_iter().map(sample).collect()
+}
+
+/// The CPU time between two samples, with the memory of the second.
+pub(super) fn since(before: Vec<Component>, now: Vec<Component>) -> Vec<Component> {
+    let pairs = before.into_iter().zip(now);
+    pairs.map(|(before, now)| Component { cpu_seconds: now.cpu_seconds - before.cpu_seconds, ..now }).collect()
+}
+
+/// The caption and the header of a run's table, which has a row for each phase.
+pub(super) fn header(side: Side, size: Size) -> String {
+    format!(
+        "\n{side}, {size}. The parts of each sum are {}.\n\n\
+         | phase | seconds | writes | CPU seconds | MiB at its end | peak MiB so far | p99, ms |\n\
+         |---|---|---|---|---|---|---|",
+        COMPONENTS.join(" + ")
+    )
+}
+
+/// Compares each of Trireme's runs with its first, and with Kubernetes at the same size.
+pub(super) fn comparison(runs: &[Run]) -> String {
+    let mut table = "| Trireme | time to first size | CPU to first size | Kubernetes' time to Trireme's | \
+                     Kubernetes' CPU to Trireme's |\n|---|---|---|---|---|\n"
+        .to_owned();
+    let of = |side| runs.iter().filter(move |run| run.side == side);
+    for phase in [Phase::Create, Phase::Delete] {
+        for run in of(Side::Trireme) {
+            let peer = of(Side::Kubernetes).find(|peer| peer.size == run.size);
+            let growth = ratios(phase, Some(run), of(Side::Trireme).next());
+            table += &format!("| {phase}, {} | {growth} | {} |\n", run.size, ratios(phase, peer, Some(run)));
+        }
+    }
+    table
+}
+
+/// Two cells: the ratios of two runs' time and CPU time in a phase. They are empty if a run is missing.
+fn ratios(phase: Phase, dividend: Option<&Run>, divisor: Option<&Run>) -> String {
+    let cost = |run: Option<&Run>| {
+        let (_, usage) = run?.phases.iter().find(|(other, _)| *other == phase)?;
+        Some((usage.seconds, usage.components.iter().map(|component| component.cpu_seconds).sum::<f64>()))
+    };
+    let cells = cost(dividend).zip(cost(divisor)).map(|(a, b)| format!("{:.2} | {:.2}", a.0 / b.0, a.1 / b.1));
+    cells.unwrap_or_else(|| "|".to_owned())
+}
+
+impl Usage {
+    /// Formats the sum of a value, followed by each component's part.
+    fn split(&self, decimals: usize, value: fn(&Component) -> f64) -> String {
+        let values = || self.components.iter().map(value);
+        let parts: Vec<String> = values().map(|value| format!("{value:.decimals$}")).collect();
+        format!("{:.decimals$} ({})", values().sum::<f64>(), parts.join(" + "))
+    }
+}
+
+/// The cells of a phase's row, after its name.
+impl fmt::Display for Usage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cpu = self.split(1, |component| component.cpu_seconds);
+        let resident = self.split(0, |component| component.resident_mib);
+        let peak = self.split(0, |component| component.peak_mib);
+        let p99 = self.slowest_p99.map(|p99| p99.as_millis().to_string()).unwrap_or_default();
+        write!(f, "{:.1} | {} | {cpu} | {resident} | {peak} | {p99}", self.seconds, self.writes)
+    }
+}
+
+impl fmt::Display for Phase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Register => "register nodes",
+            Self::Untaint => "untaint nodes",
+            Self::Empty => "idle before",
+            Self::Create => "create and bind",
+            Self::Hold => "idle with Pods",
+            Self::Delete => "delete namespace",
+            Self::Compacted => "idle after compaction",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(side: Side, pods: usize, seconds: f64, cpu_seconds: f64) -> Run {
+        let components = vec![Component { cpu_seconds, resident_mib: 0.0, peak_mib: 0.0 }];
+        let usage = Usage { seconds, components, slowest_p99: None, writes: 0 };
+        Run { side, size: Size { pods, nodes: 1 }, phases: vec![(Phase::Create, usage)] }
+    }
+
+    #[test]
+    fn runs_are_compared_with_the_first_size_and_with_kubernetes() {
+        let runs = [
+            run(Side::Trireme, 5, 1.0, 2.0),
+            run(Side::Trireme, 50, 11.0, 24.0),
+            run(Side::Kubernetes, 50, 33.0, 96.0),
+        ];
+        let table = comparison(&runs);
+        let expected = [
+            "| create and bind, 5 Pods on 1 nodes | 1.00 | 1.00 | | |",
+            "| create and bind, 50 Pods on 1 nodes | 11.00 | 12.00 | 3.00 | 4.00 |",
+        ];
+        assert_eq!(table.lines().skip(2).take(2).collect::<Vec<_>>(), expected);
+    }
+}

@@ -1,0 +1,136 @@
+//! Deployments in one namespace.
+//!
+//! No kubelet confirms that a Pod has stopped, so the Pods have a grace period of zero. Both API servers then mark a
+//! deleted Pod and remove it at once, which are the two writes that a kubelet's confirmation would take.
+
+use std::{io::BufRead as _, time::Duration};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+use trireme_testkit::poll;
+
+use crate::harness::client::Client;
+
+/// The namespace of the measured Deployments.
+pub(super) const NAMESPACE: &str = "load";
+/// The number of replicas per Deployment.
+pub(super) const REPLICAS: usize = 50;
+
+const NAMESPACES: &str = "/api/v1/namespaces";
+/// The number of Deployments that are created concurrently.
+const CONCURRENCY: usize = 8;
+/// How often a terminating namespace is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Creates a namespace, and waits for its default ServiceAccount, without which Pods are rejected.
+pub(super) async fn create_namespace(client: &Client, name: &str) -> anyhow::Result<()> {
+    client.send(Method::POST, NAMESPACES, json!({"metadata": {"name": name}}).to_string().into()).await?;
+    let account = format!("{NAMESPACES}/{name}/serviceaccounts/default");
+    let exists = || async { client.get(&account).await.ok().map(drop) };
+    poll::found("the controllers create a ServiceAccount", poll::TIMEOUT, exists).await
+}
+
+/// Runs one Deployment in the default namespace, so that no measurement includes a component's startup.
+pub(super) async fn warm_up(client: &Client) -> anyhow::Result<()> {
+    tokio::time::timeout(poll::TIMEOUT, deploy(client, "default", REPLICAS)).await.context("no Pods were bound")?
+}
+
+/// Creates Deployments with this many Pods in total, and waits until all are bound.
+pub(super) async fn deploy(client: &Client, namespace: &str, pods: usize) -> anyhow::Result<()> {
+    let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
+    let create = |number| client.send(Method::POST, &path, deployment(number).to_string().into());
+    let created = stream::iter(0..pods / REPLICAS).map(create).buffer_unordered(CONCURRENCY).try_collect::<()>();
+    tokio::try_join!(created, wait_until_bound(client, namespace, pods)).map(drop)
+}
+
+async fn wait_until_bound(client: &Client, namespace: &str, pods: usize) -> anyhow::Result<()> {
+    let path = format!("{NAMESPACES}/{namespace}/pods?watch=1&resourceVersion=0&fieldSelector=spec.nodeName!%3D");
+    // The server ends a watch that falls behind. The next one starts with the Pods that are already bound.
+    loop {
+        let (mut events, mut bound) = (client.open(Method::GET, &path, Bytes::new()).await?, Additions::default());
+        while let Some(frame) = events.frame().await {
+            bound.feed(&frame?.into_data().unwrap_or_default())?;
+            if bound.count >= pods {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Deletes a namespace, and waits until it is gone.
+pub(super) async fn delete_namespace(client: &Client, name: &str) -> anyhow::Result<()> {
+    client.send(Method::DELETE, &format!("{NAMESPACES}/{name}"), Bytes::new()).await?;
+    while list_namespace(client, name).await?["items"].get(0).is_some() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// The store's current revision.
+pub(super) async fn revision(client: &Client) -> anyhow::Result<i64> {
+    let list = list_namespace(client, "default").await?;
+    Ok(list["metadata"]["resourceVersion"].as_str().context("a list has no resourceVersion")?.parse()?)
+}
+
+async fn list_namespace(client: &Client, name: &str) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&client.get(&format!("{NAMESPACES}?fieldSelector=metadata.name%3D{name}")).await?)?)
+}
+
+fn deployment(number: usize) -> Value {
+    let name = format!("app-{number}");
+    let container = json!({
+        "name": "app",
+        "image": "registry.example.com/app:1.0",
+        "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}},
+    });
+    json!({
+        "metadata": {"name": name},
+        "spec": {
+            "replicas": REPLICAS,
+            "selector": {"matchLabels": {"app": name}},
+            "template": {
+                "metadata": {"labels": {"app": name}},
+                "spec": {"terminationGracePeriodSeconds": 0, "containers": [container]},
+            },
+        },
+    })
+}
+
+/// Counts the `ADDED` events of a watch without parsing them, since the load generator shares the CPUs.
+#[derive(Default)]
+struct Additions {
+    count: usize,
+    /// The event that has been received in part.
+    line: Vec<u8>,
+}
+
+impl Additions {
+    fn feed(&mut self, mut data: &[u8]) -> std::io::Result<()> {
+        while data.read_until(b'\n', &mut self.line)? > 0 && self.line.ends_with(b"\n") {
+            self.count += usize::from(self.line.starts_with(br#"{"type":"ADDED""#));
+            self.line.clear();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn additions_are_counted_across_frames() -> anyhow::Result<()> {
+        let events = ["ADDED", "MODIFIED", "ADDED"].map(|kind| format!("{{\"type\":\"{kind}\",\"object\":{{}}}}\n"));
+        let events = events.concat();
+        for frame_size in 1..=events.len() {
+            let mut additions = Additions::default();
+            events.as_bytes().chunks(frame_size).try_for_each(|frame| additions.feed(frame))?;
+            assert_eq!(additions.count, 2, "frames of {frame_size} bytes");
+        }
+        Ok(())
+    }
+}
