@@ -1,10 +1,11 @@
-//! `trireme status`: the processes, nodes and endpoints of an instance, and whether they are healthy.
+//! `trireme status`: the processes, controller workers, nodes and endpoints of an instance, and whether they are healthy.
 
 use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::Value;
+use trireme_client::leases::{self, Share};
 
 use crate::{
     admin::{self, Admin},
@@ -12,6 +13,9 @@ use crate::{
     state::{STATE_DIR, State},
     terminal,
 };
+
+/// The default name of the controller workers' group of shard leases.
+const WORKER_GROUP: &str = "trireme-controllers";
 
 /// The command line.
 #[derive(clap::Args)]
@@ -57,6 +61,7 @@ struct Report {
     server: Option<String>,
     kubeconfig: Option<PathBuf>,
     processes: Vec<ProcessStatus>,
+    workers: Vec<Share>,
     nodes: Vec<NodeStatus>,
     problems: Vec<String>,
 }
@@ -109,14 +114,31 @@ async fn inspect(state: &State) -> anyhow::Result<Report> {
     if process::pid(state, "apiserver")?.is_some() {
         report.server = state.ports()?.get("apiserver").map(|port| format!("https://127.0.0.1:{port}"));
         report.kubeconfig = Some(state.kubeconfig());
-        let listed = tokio::time::timeout(ready::ATTEMPT * 2, Admin::open(state)?.get("/api/v1/nodes")).await;
-        match listed.context("no response").flatten() {
+        let admin = Admin::open(state)?;
+        let (nodes, workers) = tokio::join!(get(&admin, "/api/v1/nodes"), worker_shares(&admin));
+        match workers {
+            Ok(workers) => report.workers = workers,
+            Err(error) if nodes.is_ok() => report.problems.push(format!("failed to list shard leases: {error:#}")),
+            // An unavailable API server is reported once.
+            Err(_) => {}
+        }
+        match nodes {
             Ok(list) => add_nodes(&mut report, &list),
             Err(error) => report.problems.push(format!("failed to list nodes: {error:#}")),
         }
     }
     report.status = if report.problems.is_empty() { ClusterStatus::Healthy } else { ClusterStatus::Degraded };
     Ok(report)
+}
+
+async fn get(admin: &Admin, path: &str) -> anyhow::Result<Value> {
+    tokio::time::timeout(ready::ATTEMPT * 2, admin.get(path)).await.context("no response").flatten()
+}
+
+async fn worker_shares(admin: &Admin) -> anyhow::Result<Vec<Share>> {
+    let mut list = get(admin, "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases").await?;
+    let items: Vec<_> = serde_json::from_value(list["items"].take())?;
+    Ok(leases::shares(WORKER_GROUP, &items))
 }
 
 async fn inspect_process(state: &State, name: String) -> anyhow::Result<(ProcessStatus, Option<String>)> {
@@ -167,6 +189,14 @@ fn render(report: &Report) -> String {
         format!("{} {pid:<8} {}", row(&process.name, process.status), process.endpoint.as_deref().unwrap_or("-"))
     });
     section(format!("{:<16} {:<9} {:<8} ENDPOINT", "PROCESS", "STATUS", "PID"), processes.collect());
+    let width = report.workers.iter().map(|worker| worker.identity.len()).max().unwrap_or_default();
+    let total = report.workers.iter().map(|worker| worker.keys).sum::<u64>();
+    let workers = report.workers.iter().map(|Share { identity, shards, parts, keys, .. }| {
+        let share =
+            (keys * 100 + total / 2).checked_div(total).map_or_else(|| "-".to_owned(), |share| format!("{share}%"));
+        format!("{identity:<width$} {shards:<7} {parts:<6} {keys:<8} {share}")
+    });
+    section(format!("{:<width$} {:<7} {:<6} {:<8} SHARE", "WORKER", "SHARDS", "PARTS", "OBJECTS"), workers.collect());
     let nodes = report.nodes.iter();
     let nodes =
         nodes.map(|node| format!("{} {}", row(&node.name, node.status), node.address.as_deref().unwrap_or("-")));

@@ -1,6 +1,6 @@
 //! Sharded controller workers under faults. Workers are started, terminated, killed, and paused past their lease
-//! duration and resumed, while Deployments roll continuously against two API servers. The store's history is then
-//! verified.
+//! duration and resumed, while Deployments roll continuously against two API servers. One namespace is large
+//! enough to be split among the workers. The store's history is then verified.
 
 mod judge;
 mod record;
@@ -22,6 +22,7 @@ use kube::{
 };
 use serde_json::json;
 use trireme_client::{Fence, context};
+use trireme_machinery::shard::PARTS;
 use trireme_testkit::{Cluster, Options, poll};
 
 use crate::support::{LONG, client};
@@ -33,10 +34,14 @@ const CLAIM: Duration = Duration::from_secs(10);
 const TROUBLE: Duration = Duration::from_secs(60);
 /// Each has one Deployment, whose Pods never run because there is no node.
 const NAMESPACES: usize = 12;
+/// The number of Deployments in one more namespace, whose shard is split.
+const SHARED: usize = 18;
 
 #[test]
 fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
+    let cluster = Cluster::up(Options::new(
+        "--only store,nats,apiserver,controllers --nodes 0 --set controllers.shard-split-threshold=40",
+    ))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let record = runtime.block_on(record::Record::start(&cluster))?;
     let mut workers = Workers::new(&cluster)?;
@@ -63,6 +68,7 @@ fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
         runtime.block_on(assert_fenced(&cluster, endpoint, workers.stale()))?;
     }
     poll::until("the workers share the shards evenly", LONG, || workers.even())?;
+    poll::until("`trireme status` shows a share of the split shard for each", LONG, || have_parts(&cluster))?;
     stop.store(true, Ordering::Relaxed);
     runtime.block_on(rolling)??;
     // Mutual exclusion is not enough: every key must also be reconciled.
@@ -70,8 +76,17 @@ fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
     let history = runtime.block_on(record.end())?;
     let summary = judge::verify(&history, &workers.uptimes(), CLAIM)?;
     ensure!(summary.fenced > 500, "{summary:?}");
+    ensure!(summary.in_parts > 100, "{summary:?}");
     ensure!(summary.moves > 100, "{summary:?}");
     ensure!(patched.load(Ordering::Relaxed) > 50, "the Deployments hardly rolled");
+    Ok(())
+}
+
+fn have_parts(cluster: &Cluster) -> anyhow::Result<()> {
+    let (_, status) = crate::host::status(&cluster.state())?;
+    let workers = status["workers"].as_array().into_iter().flatten();
+    let parts: Vec<u64> = workers.filter_map(|worker| worker["parts"].as_u64()).collect();
+    ensure!(parts.len() > 1 && !parts.contains(&0) && parts.iter().sum::<u64>() == u64::from(PARTS), "{status}");
     Ok(())
 }
 
@@ -90,25 +105,32 @@ async fn assert_fenced(cluster: &Cluster, endpoint: &str, stale: &[Fence]) -> an
     Ok(())
 }
 
+/// The namespace and name of each Deployment.
+fn keys() -> Vec<(String, String)> {
+    let alone = (0..NAMESPACES).map(|n| (format!("rolling-{n}"), "web".to_owned()));
+    alone.chain((0..SHARED).map(|n| ("shared".to_owned(), format!("web{n}")))).collect()
+}
+
 async fn deployments(client: &Client) -> anyhow::Result<()> {
     let namespaces: Api<Namespace> = Api::all(client.clone());
-    for n in 0..NAMESPACES {
-        let name = format!("rolling-{n}");
-        let namespace = serde_json::from_value(json!({"metadata": {"name": name}}))?;
-        namespaces.create(&PostParams::default(), &namespace).await?;
+    for (namespace, name) in keys() {
+        if namespaces.get_opt(&namespace).await?.is_none() {
+            let namespace = serde_json::from_value(json!({"metadata": {"name": namespace}}))?;
+            namespaces.create(&PostParams::default(), &namespace).await?;
+        }
         let deployment = serde_json::from_value(json!({
-            "metadata": {"name": "web"},
+            "metadata": {"name": name, "labels": {"test": "rolling"}},
             "spec": {
                 "replicas": judge::REPLICAS,
-                "selector": {"matchLabels": {"app": "web"}},
+                "selector": {"matchLabels": {"app": name}},
                 "strategy": {"rollingUpdate": {"maxSurge": judge::SURGE, "maxUnavailable": "100%"}},
                 "template": {
-                    "metadata": {"labels": {"app": "web"}},
+                    "metadata": {"labels": {"app": name}},
                     "spec": {"automountServiceAccountToken": false, "containers": [{"name": "web", "image": "web"}]},
                 },
             },
         }))?;
-        Api::<Deployment>::namespaced(client.clone(), &name).create(&PostParams::default(), &deployment).await?;
+        Api::<Deployment>::namespaced(client.clone(), &namespace).create(&PostParams::default(), &deployment).await?;
     }
     Ok(())
 }
@@ -116,8 +138,8 @@ async fn deployments(client: &Client) -> anyhow::Result<()> {
 /// Checks that every Deployment has all its Pods, from its newest template.
 async fn arrived(client: &Client) -> anyhow::Result<()> {
     let deployments =
-        Api::<Deployment>::all(client.clone()).list(&ListParams::default().fields("metadata.name=web")).await?;
-    ensure!(deployments.items.len() == NAMESPACES, "{} Deployments", deployments.items.len());
+        Api::<Deployment>::all(client.clone()).list(&ListParams::default().labels("test=rolling")).await?;
+    ensure!(deployments.items.len() == NAMESPACES + SHARED, "{} Deployments", deployments.items.len());
     for deployment in deployments {
         let status = deployment.status.unwrap_or_default();
         let is_rolled_out = status.observed_generation == deployment.metadata.generation
@@ -129,14 +151,14 @@ async fn arrived(client: &Client) -> anyhow::Result<()> {
 
 /// Updates the Deployments' templates in turn.
 async fn roll(client: Client, stop: Arc<AtomicBool>, patched: Arc<AtomicUsize>) -> anyhow::Result<()> {
-    for n in 0.. {
+    for (n, (namespace, name)) in keys().into_iter().cycle().enumerate() {
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let deployments: Api<Deployment> = Api::namespaced(client.clone(), &format!("rolling-{}", n % NAMESPACES));
+        let deployments: Api<Deployment> = Api::namespaced(client.clone(), &namespace);
         let template = json!({"metadata": {"annotations": {"round": n.to_string()}}});
         let patch = Patch::Merge(json!({"spec": {"template": template}}));
-        if let Err(error) = deployments.patch("web", &PatchParams::default(), &patch).await {
+        if let Err(error) = deployments.patch(&name, &PatchParams::default(), &patch).await {
             bail!("the Deployment can't be changed: {error}");
         }
         patched.fetch_add(1, Ordering::Relaxed);
