@@ -49,9 +49,22 @@ pub(crate) fn use_rotated(config: &Config, client: trireme_client::Config) -> Re
 }
 
 /// Starts the enabled rotations. With that of the serving certificate, `config.tls` is set to its file.
-pub(crate) fn start_rotation(config: &mut Config, addresses: &[String], client: &Client, tasks: &Tasks) -> Result<()> {
+pub(crate) fn start_rotation(
+    config: &mut Config,
+    addresses: &[String],
+    client: Option<&Client>,
+    tasks: &Tasks,
+) -> Result<()> {
+    let Some(client) = client else {
+        if config.rotate_certificates || config.rotate_server_certificates {
+            tracing::warn!("ignoring certificate rotation, since there is no API server in standalone mode");
+        }
+        return Ok(());
+    };
     if config.rotate_certificates && client.config().identity.is_some() {
         tasks.spawn("client certificate", client_certificate(config)?.keep_renewed(client.clone()));
+    } else if config.rotate_certificates {
+        tracing::warn!("ignoring --rotate-certificates, since the kubeconfig has no client certificate");
     }
     if config.rotate_server_certificates {
         let identity = Identity::kubelet_server(&config.node_name, addresses);

@@ -154,8 +154,12 @@ impl Config {
             return Err(Error::Config("--tls-cert-file and --tls-private-key-file must be set together".into()));
         }
         // As upstream, a configured certificate takes precedence.
-        let rotate_server_certificates =
-            flags.rotate_server_certificates.unwrap_or(file.server_tls_bootstrap) && cert.is_none();
+        let wants_server_rotation = flags.rotate_server_certificates.unwrap_or(file.server_tls_bootstrap);
+        let rotate_server_certificates = wants_server_rotation && cert.is_none();
+        let mut warnings = file.warnings;
+        if wants_server_rotation && !rotate_server_certificates {
+            warnings.push("ignoring --rotate-server-certificates, since --tls-cert-file is set".to_owned());
+        }
         let status_frequency = duration("nodeStatusUpdateFrequency", file.node_status_update_frequency.as_deref())?;
         let driver = flags.cgroup_driver.or(file.cgroup_driver).map(|name| cgroup::driver(&name)).transpose()?;
         let bytes = |text: String| Quantity::parse(&text).map(|quantity| quantity.value());
@@ -262,7 +266,7 @@ impl Config {
             rotate_server_certificates,
             fail_swap_on: file.fail_swap_on,
             fail_cgroup_v1: file.fail_cgroup_v1,
-            warnings: file.warnings,
+            warnings,
         })
     }
 }

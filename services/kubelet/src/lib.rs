@@ -104,9 +104,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let driver = driver(&config, &cri).await;
     config.cgroup_driver = Some(driver);
     let machine = node::discover(&config)?;
-    if let Some(client) = &client {
-        certificates::start_rotation(&mut config, &machine.ips, client, &tasks)?;
-    }
+    certificates::start_rotation(&mut config, &machine.ips, client.as_ref(), &tasks)?;
     let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
     let (network_tx, network) = watch::channel(node::runtime::Condition::default().network);
     let (runtime_tx, runtime) = watch::channel(node::runtime::Condition::default());
