@@ -6,15 +6,24 @@
 //! - `tracing` ([`tracing`]): the overhead of recording traces;
 //! - `workers` ([`workers`]): how throughput and memory scale with the number of controller workers;
 //! - `recorder` ([`recorder`]): the recorder's overhead, and how its queries scale;
-//! - `api` ([`api`]): the API server compared with kube-apiserver.
+//! - `api` ([`api`]): the API server compared with kube-apiserver;
+//! - `scheduler` ([`scheduler`]): the scheduler compared with kube-scheduler;
+//! - `store` ([`store`]): the store compared with etcd;
+//! - `control-plane` ([`control_plane`]): how the whole control plane scales, compared with Kubernetes;
+//! - `proxy` ([`proxy`]): how the cost of an endpoint change scales with the number of Services.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command that prints")]
 
 mod api;
+mod control_plane;
+mod harness;
 mod memory;
 mod pods;
 mod processor;
+mod proxy;
 mod recorder;
+mod scheduler;
 mod startup;
+mod store;
 mod tracing;
 mod workers;
 
@@ -53,6 +62,14 @@ enum Benchmark {
     Recorder(recorder::Options),
     /// Trireme's API server compared with kube-apiserver, each with its own store.
     Api(api::Options),
+    /// Trireme's scheduler compared with kube-scheduler.
+    Scheduler(scheduler::Options),
+    /// Trireme's store compared with etcd.
+    Store(store::Options),
+    /// The cost of creating and deleting Pods as the cluster grows, compared with Kubernetes.
+    ControlPlane(control_plane::Options),
+    /// The cost of one endpoint change as the number of Services grows.
+    Proxy(proxy::Options),
 }
 
 fn main() -> anyhow::Result<()> {
@@ -65,6 +82,10 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Workers(options) => runtime.block_on(workers::measure(&options)),
         Benchmark::Recorder(options) => runtime.block_on(recorder::measure(&options)),
         Benchmark::Api(options) => runtime.block_on(api::measure(&options)),
+        Benchmark::Scheduler(options) => runtime.block_on(scheduler::measure(&options)),
+        Benchmark::Store(options) => runtime.block_on(store::measure(&options)),
+        Benchmark::ControlPlane(options) => runtime.block_on(control_plane::measure(&options)),
+        Benchmark::Proxy(options) => runtime.block_on(proxy::measure(&options)),
     }
 }
 

@@ -4,14 +4,15 @@ use crate::{
     build::{self, Profile},
     paths,
     run::{cargo, command, run as execute},
-    tools,
+    tools::{ETCD, ETCD_BENCHMARK, GoProgram, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_PROXY, KUBE_SCHEDULER},
 };
 
 /// Builds what is missing and prints the tables that `arguments` select (`node` by default).
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     let wants_help = arguments.iter().any(|word| matches!(word.as_str(), "help" | "--help" | "-h"));
-    if arguments.first().is_some_and(|what| what == "api") && !wants_help {
-        return beside_kubernetes(arguments);
+    let peers = arguments.first().map(|benchmark| peers(benchmark)).unwrap_or_default();
+    if !peers.is_empty() && !wants_help {
+        return beside_kubernetes(arguments, peers);
     }
     build::services(Profile::Release)?;
     // Use the workspace's feature set, so that the test build is reused.
@@ -23,14 +24,26 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     execute(figures.args(arguments).env("TRIREME_BIN", Profile::Release.directory()))
 }
 
-/// Runs the benchmark with etcd and kube-apiserver, which are built on first use.
-fn beside_kubernetes(arguments: &[String]) -> anyhow::Result<()> {
+/// The upstream binaries that a benchmark compares Trireme with.
+fn peers(benchmark: &str) -> &'static [GoProgram] {
+    match benchmark {
+        "api" => &[ETCD, KUBE_APISERVER],
+        "scheduler" => &[KUBE_SCHEDULER],
+        "store" => &[ETCD, ETCD_BENCHMARK],
+        "control-plane" => &[ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER],
+        "proxy" => &[KUBE_PROXY],
+        _ => &[],
+    }
+}
+
+/// Runs the benchmark with its peers, which are built on first use.
+fn beside_kubernetes(arguments: &[String], peers: &[GoProgram]) -> anyhow::Result<()> {
     build::services(Profile::Release)?;
     // The load generator shares the CPUs with the servers, so it must use little of them.
     execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-load-tests"]))?;
-    [tools::ETCD, tools::KUBE_APISERVER].iter().try_for_each(tools::GoProgram::ensure)?;
+    peers.iter().try_for_each(GoProgram::ensure)?;
     let mut figures = command(Profile::Release.directory().join("figures"));
     figures.env("TRIREME_BIN", Profile::Release.directory());
-    figures.env("ETCD", tools::ETCD.path()).env("KUBE_APISERVER", tools::KUBE_APISERVER.path());
+    figures.envs(peers.iter().map(|peer| (peer.variable(), peer.path())));
     execute(figures.args(arguments))
 }

@@ -93,7 +93,7 @@ enum Command {
     Golden(golden::Options),
     /// Run the Kubernetes conformance tests and check the pass list.
     Conformance(conformance::Options),
-    /// Benchmark the release build: `node`, `workers`, `tracing`, `recorder` or `api` (root); see `bench --help`.
+    /// Benchmark the release build (root); `bench --help` lists the benchmarks.
     #[command(disable_help_flag = true, visible_alias = "figures")]
     Bench {
         /// The benchmark and its options.

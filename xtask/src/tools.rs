@@ -49,12 +49,23 @@ pub(crate) const ETCD: GoProgram = GoProgram::new("etcd", "v3.7.3", "go.etcd.io/
 /// The baseline for benchmarks of Trireme's API server.
 pub(crate) const KUBE_APISERVER: GoProgram =
     GoProgram::of_kubernetes("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver");
+/// etcd's own load generator.
+pub(crate) const ETCD_BENCHMARK: GoProgram =
+    GoProgram::new("etcd-benchmark", "v3.7.3", "go.etcd.io/etcd/v3/tools/benchmark");
+/// The baseline for benchmarks of Trireme's controllers.
+pub(crate) const KUBE_CONTROLLER_MANAGER: GoProgram =
+    GoProgram::of_kubernetes("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager");
+/// The baseline for benchmarks of Trireme's scheduler.
+pub(crate) const KUBE_SCHEDULER: GoProgram =
+    GoProgram::of_kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler");
+/// The baseline for benchmarks of Trireme's proxy.
+pub(crate) const KUBE_PROXY: GoProgram = GoProgram::of_kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy");
 /// Upstream components that must work in place of Trireme's own, or as a client of its store.
 pub(crate) const COMPONENTS: [GoProgram; 5] = [
     GoProgram::new("etcdctl", "v3.7.3", "go.etcd.io/etcd/etcdctl/v3"),
     KUBE_APISERVER,
-    GoProgram::of_kubernetes("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
-    GoProgram::of_kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler"),
+    KUBE_CONTROLLER_MANAGER,
+    KUBE_SCHEDULER,
     GoProgram::of_kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
 ];
 

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::client::Client;
+use crate::harness::client::Client;
 
 /// The duration of a turn.
 const TURN: Duration = Duration::from_secs(2);

@@ -7,11 +7,7 @@
 //! All traffic is on loopback, with at most eight concurrent requests, 5,501 Pods plus those that a turn adds, and
 //! `--watchers` watchers.
 
-mod client;
 mod loads;
-mod machine;
-mod server;
-mod table;
 mod watchers;
 
 use std::{
@@ -24,12 +20,17 @@ use http::Method;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use trireme_pki::Pki;
 
-use crate::{memory::Memory, processor};
-use client::Client;
+use crate::{
+    harness::{
+        client::Client,
+        machine::{Machine, Moment},
+        server::{Binaries, Server},
+        table::{Table, median},
+    },
+    memory::Memory,
+    processor,
+};
 use loads::{LOADS, WATCHED, WATCHED_LIST};
-use machine::{Machine, Moment};
-use server::{Binaries, Server};
-use table::{Table, median};
 use watchers::Watchers;
 
 /// How many times both are started, each time on an empty store.
@@ -84,7 +85,8 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     let machine = Machine::sample().await?;
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
-    let mut comparison = Comparison::begin(&binaries(options)?, &pki, machine).await?;
+    let mut comparison =
+        Comparison::begin(&Binaries::both(&options.etcd, &options.kube_apiserver)?, &pki, machine).await?;
     tokio::time::sleep(IDLE).await;
     comparison.memory("idle", resident)?;
     for side in &comparison.sides {
@@ -105,25 +107,6 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     }
     println!("{}\n\n{}", comparison.machine.description()?, comparison.table);
     Ok(())
-}
-
-/// The binaries of both sides.
-fn binaries(options: &Options) -> anyhow::Result<[Binaries; 2]> {
-    let trireme = trireme_testkit::program()?;
-    let trireme_side = Binaries {
-        store: trireme.with_file_name("trireme-store"),
-        store_health: "/readyz",
-        api: trireme.with_file_name("trireme-apiserver"),
-        // The OS picks a free port.
-        own: &["--resources-port=0"],
-    };
-    let upstream_side = Binaries {
-        store: options.etcd.clone(),
-        store_health: "/health",
-        api: options.kube_apiserver.clone(),
-        own: &[],
-    };
-    Ok([trireme_side, upstream_side])
 }
 
 fn resident(pid: i32) -> anyhow::Result<f64> {

@@ -16,7 +16,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::{sync::Notify, task::JoinSet, time::timeout};
 
-use super::client::{Access, Client};
+use crate::harness::client::{Access, Client};
 
 /// The number of connections that are opened concurrently.
 const CONCURRENCY: usize = 32;

@@ -5,6 +5,7 @@
 //! Deployments until the last of their Pods exists.
 
 mod delay;
+mod handover;
 mod pool;
 
 use std::{
@@ -49,9 +50,12 @@ pub(crate) struct Options {
     /// Worker counts to measure.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4, 8])]
     workers: Vec<usize>,
-    /// Number of single-replica Deployments, each in its own namespace.
+    /// Number of single-replica Deployments.
     #[arg(long, default_value_t = 2000)]
     deployments: usize,
+    /// Measurements to take.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "namespaces,one-namespace,handover,memory")]
+    only: Vec<Measurement>,
     /// Latency in milliseconds added to each API server request.
     #[arg(long, default_value_t = 25)]
     delay: u64,
@@ -60,19 +64,37 @@ pub(crate) struct Options {
     pods: usize,
 }
 
-/// Prints the throughput for each number of workers and for a single namespace, and the memory of one and of four
-/// workers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Measurement {
+    /// Throughput with each Deployment in its own namespace.
+    Namespaces,
+    /// Throughput with all Deployments in one namespace, including the time to split its shard.
+    OneNamespace,
+    /// The time until a busy worker starts on the shards of one that has shut down.
+    Handover,
+    /// The memory of one worker, and of four.
+    Memory,
+}
+
+/// Prints a table for each measurement.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
-    println!("| workers | Deployments a second | against one worker |\n|---|---|---|");
-    let mut one = None;
-    for &workers in &options.workers {
-        let rate = throughput(options, workers, options.deployments).await?;
-        let first = *one.get_or_insert(rate);
-        println!("| {workers} | {rate:.1} | {:.2} |", rate / first);
+    for (measurement, namespaces) in [(Measurement::Namespaces, options.deployments), (Measurement::OneNamespace, 1)] {
+        if !options.only.contains(&measurement) {
+            continue;
+        }
+        println!(
+            "\n| workers, {namespaces} namespaces | Deployments a second | against the first row |\n|---|---|---|"
+        );
+        let mut first = None;
+        for &workers in &options.workers {
+            let rate = throughput(options, workers, namespaces).await?;
+            println!("| {workers} | {rate:.1} | {:.2} |", rate / *first.get_or_insert(rate));
+        }
     }
-    let rate = throughput(options, 4, 1).await?;
-    println!("| 4, all Deployments in one namespace | {rate:.1} | {:.2} |", rate / one.unwrap_or(rate));
-    if options.pods > 0 {
+    if options.only.contains(&Measurement::Handover) {
+        println!("\nA handover to a busy worker takes {:.1} s.", handover::measure(options).await?.as_secs_f64());
+    }
+    if options.only.contains(&Measurement::Memory) && options.pods > 0 {
         println!("\n| workers | MiB above idle with {} Pods, of each worker |\n|---|---|", options.pods);
         for workers in [1, 4] {
             let held = memory(options, workers).await?;
@@ -108,24 +130,29 @@ async fn throughput(options: &Options, workers: usize, namespaces: usize) -> any
     let (cluster, client, pattern) = stage(namespaces).await?;
     let delay = Delay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
     let pool = WorkerPool::start(&pattern, &client, delay.port, workers).await?;
-    let kind = ApiResource::erase::<Deployment>(&());
-    // The workers receive all Deployments at once, so that creating them is not measured.
-    delay.hold();
-    let held = Instant::now();
-    let deployments = (0..options.deployments).map(|n| deployment(n, &namespace(n % namespaces), &kind));
-    create(&client, &kind, deployments).await?;
-    ensure!(held.elapsed() < MAX_HOLD, "the load took {:?}: the workers have lost their connections", held.elapsed());
+    create_unseen(&client, &delay, options.deployments, namespaces).await?;
     let before = pool::holders(&client).await?;
     let started = Instant::now();
     delay.release();
     exist::<Pod>(&client, options.deployments).await?;
     let rate = options.deployments as f64 / started.elapsed().as_secs_f64();
-    let moved = before.iter().zip(pool::holders(&client).await?).filter(|(before, after)| *before != after).count();
+    let moved =
+        pool::holders(&client).await?.iter().filter(|(shard, holder)| before.get(*shard) != Some(*holder)).count();
     if moved > 0 {
         eprintln!("{workers} workers: {moved} of {} shards moved in between", before.len());
     }
     drop(pool);
     Ok(rate)
+}
+
+/// Creates Deployments while the workers' traffic is held, so that they receive all at once when it is released.
+async fn create_unseen(client: &Client, delay: &Delay, deployments: usize, namespaces: usize) -> anyhow::Result<()> {
+    let kind = ApiResource::erase::<Deployment>(&());
+    delay.hold();
+    let held = Instant::now();
+    create(client, &kind, (0..deployments).map(|n| deployment(n, &namespace(n % namespaces), &kind))).await?;
+    ensure!(held.elapsed() < MAX_HOLD, "the load took {:?}: the workers have lost their connections", held.elapsed());
+    Ok(())
 }
 
 /// The MiB that each worker uses beyond its usage without Pods, largest first.

@@ -1,6 +1,7 @@
 //! Controller workers that are started like that of `trireme up`, except for the API server's address.
 
 use std::{
+    collections::BTreeMap,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
@@ -15,15 +16,15 @@ use nix::{
 use trireme_testkit::{Cluster, poll};
 
 /// The label selector of the workers' shard leases.
-const CLAIMS: &str = "trireme.dev/claims=trireme-controllers,trireme.dev/lease=claim";
+const SHARD_LEASES: &str = "trireme.dev/claims=trireme-controllers,trireme.dev/lease=claim";
 /// The timeout for the workers to balance the shards.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The shard lease duration. It exceeds the time for which [`super::delay::Delay::hold`] blocks the workers' traffic,
 /// so that they do not consider their leases lost.
-const CLAIM: Duration = Duration::from_secs(24);
+const LEASE_DURATION: Duration = Duration::from_secs(24);
 /// How long no shard may have moved. A slight imbalance is tolerated for two lease durations, and then a shard still
 /// moves.
-const STEADY: Duration = Duration::from_secs(2 * CLAIM.as_secs() + 6);
+const STEADY: Duration = Duration::from_secs(2 * LEASE_DURATION.as_secs() + 6);
 
 /// The command line of an instance's own worker.
 pub(super) struct Pattern(Vec<String>);
@@ -53,7 +54,7 @@ impl Pattern {
             .args(retained)
             .arg(format!("--resources-endpoint=https://127.0.0.1:{port}"))
             .arg(format!("--health-bind-address=127.0.0.1:{}", trireme_testkit::ports::reserve()?))
-            .arg(format!("--claim-duration={}s", CLAIM.as_secs()))
+            .arg(format!("--claim-duration={}s", LEASE_DURATION.as_secs()))
             .args(["--secure-port=0", "--concurrent-syncs=1"])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -70,7 +71,7 @@ impl WorkerPool {
     /// Starts `count` workers and waits until they share the shards.
     pub(super) async fn start(pattern: &Pattern, client: &Client, port: u16, count: usize) -> anyhow::Result<Self> {
         let pool = Self((0..count).map(|_| pattern.start(port)).collect::<anyhow::Result<_>>()?);
-        let last = std::cell::RefCell::new((Instant::now(), Vec::new()));
+        let last = std::cell::RefCell::new((Instant::now(), BTreeMap::new()));
         let shared = || async {
             tokio::time::sleep(super::POLL_INTERVAL).await;
             let holders = holders(client).await.ok()?;
@@ -79,10 +80,18 @@ impl WorkerPool {
                 *last = (Instant::now(), holders);
             }
             let (since, holders) = &*last;
-            (is_shared(holders.iter().map(String::as_str), count) && since.elapsed() > STEADY).then_some(())
+            (is_shared(holders.values().map(String::as_str), count) && since.elapsed() > STEADY).then_some(())
         };
         poll::found("the workers share the shards", TIMEOUT, shared).await?;
         Ok(pool)
+    }
+
+    /// Shuts down a worker gracefully, and waits until it has exited.
+    pub(super) fn stop_one(&mut self) -> anyhow::Result<()> {
+        let mut child = self.0.pop().context("there is no worker")?;
+        kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM)?;
+        child.wait()?;
+        Ok(())
     }
 
     pub(super) fn pids(&self) -> anyhow::Result<Vec<i32>> {
@@ -102,16 +111,19 @@ impl Drop for WorkerPool {
 }
 
 /// The holder of each shard.
-pub(super) async fn holders(client: &Client) -> anyhow::Result<Vec<String>> {
+pub(super) async fn holders(client: &Client) -> anyhow::Result<BTreeMap<u32, String>> {
     let leases: Api<Lease> = Api::namespaced(client.clone(), "kube-system");
-    let claims = leases.list(&ListParams::default().labels(CLAIMS)).await?;
-    let holder = |claim: Lease| claim.spec.and_then(|spec| spec.holder_identity).unwrap_or_default();
-    Ok(claims.items.into_iter().map(holder).collect())
+    let leases = leases.list(&ListParams::default().labels(SHARD_LEASES)).await?;
+    let holder = |lease: Lease| {
+        let shard = lease.metadata.name?.rsplit_once('-')?.1.parse().ok()?;
+        Some((shard, lease.spec?.holder_identity.unwrap_or_default()))
+    };
+    Ok(leases.items.into_iter().filter_map(holder).collect())
 }
 
 /// Whether this many workers hold shard leases, each at least three quarters of an even share.
 fn is_shared<'a>(holders: impl Iterator<Item = &'a str>, workers: usize) -> bool {
-    let mut held = std::collections::BTreeMap::<&str, usize>::new();
+    let mut held = BTreeMap::<&str, usize>::new();
     holders.filter(|holder| !holder.is_empty()).for_each(|holder| *held.entry(holder).or_default() += 1);
     let all: usize = held.values().sum();
     held.len() == workers && held.values().all(|shards| shards * workers * 4 >= all * 3)

@@ -27,36 +27,62 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOG_TAIL_BYTES: usize = 2000;
 
 /// The binaries to start.
-pub(super) struct Binaries {
-    pub(super) store: PathBuf,
+pub(crate) struct Binaries {
+    pub(crate) store: PathBuf,
     /// The store's health endpoint.
-    pub(super) store_health: &'static str,
-    pub(super) api: PathBuf,
+    pub(crate) store_health: &'static str,
+    pub(crate) api: PathBuf,
     /// Flags that only this API server has.
-    pub(super) own: &'static [&'static str],
+    pub(crate) own: &'static [&'static str],
 }
 
 /// A running store and API server.
-pub(super) struct Server {
-    pub(super) access: Access,
-    pub(super) api: Process,
-    pub(super) store: Process,
+pub(crate) struct Server {
+    pub(crate) access: Access,
+    pub(crate) api: Process,
+    pub(crate) store: Process,
+    pub(crate) api_port: u16,
+    pub(crate) store_port: u16,
     /// The time from starting the API server, on a running and empty store, until it reports ready.
-    pub(super) readied: Duration,
+    pub(crate) readied: Duration,
     /// Dropped last.
     _dir: TempDir,
 }
 
 /// A process; killed when dropped.
-pub(super) struct Process {
+pub(crate) struct Process {
     child: Child,
     log: PathBuf,
+}
+
+// === impl Binaries ===
+
+impl Binaries {
+    /// Trireme's binaries, then those of Kubernetes.
+    pub(crate) fn both(etcd: &Path, kube_apiserver: &Path) -> anyhow::Result<[Self; 2]> {
+        let trireme = trireme_testkit::program()?;
+        let trireme_side = Self {
+            store: trireme.with_file_name("trireme-store"),
+            store_health: "/readyz",
+            api: trireme.with_file_name("trireme-apiserver"),
+            // The OS picks a free port.
+            own: &["--resources-port=0"],
+        };
+        let upstream_side =
+            Self { store: etcd.to_owned(), store_health: "/health", api: kube_apiserver.to_owned(), own: &[] };
+        Ok([trireme_side, upstream_side])
+    }
 }
 
 // === impl Server ===
 
 impl Server {
-    pub(super) async fn start(binaries: &Binaries, pki: &Pki) -> anyhow::Result<Self> {
+    pub(crate) async fn start(binaries: &Binaries, pki: &Pki) -> anyhow::Result<Self> {
+        Self::start_with(binaries, pki, &[]).await
+    }
+
+    /// Like [`Self::start`], with more flags for the API server.
+    pub(crate) async fn start_with(binaries: &Binaries, pki: &Pki, more_flags: &[String]) -> anyhow::Result<Self> {
         let dir = tempfile::tempdir()?;
         let store_port = ports::reserve()?;
         let health = ports::reserve()?;
@@ -69,18 +95,19 @@ impl Server {
         let access = Access::new(pki, port)?;
         let mut flags = api_flags(pki, store_port, port)?;
         flags.extend(binaries.own.iter().map(|flag| (*flag).to_owned()));
+        flags.extend_from_slice(more_flags);
         let started = Instant::now();
         let api = Process::start(&binaries.api, &flags, dir.path().join("api.log"))?;
         api.wait_until("the API server is ready", || async { is_ready(&access).await.ok() }).await?;
         let readied = started.elapsed();
-        Ok(Self { access, api, store, readied, _dir: dir })
+        Ok(Self { access, api, store, api_port: port, store_port, readied, _dir: dir })
     }
 
-    pub(super) async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
+    pub(crate) async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
         futures::future::try_join_all((0..count).map(|_| self.access.connect())).await
     }
 
-    pub(super) fn pids(&self) -> [i32; 2] {
+    pub(crate) fn pids(&self) -> [i32; 2] {
         [self.api.pid(), self.store.pid()]
     }
 }
@@ -91,7 +118,7 @@ async fn is_ready(access: &Access) -> anyhow::Result<()> {
 }
 
 /// Checks a plain HTTP health endpoint.
-async fn serves(port: u16, path: &str) -> anyhow::Result<()> {
+pub(crate) async fn serves(port: u16, path: &str) -> anyhow::Result<()> {
     let check = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -158,7 +185,7 @@ fn url(port: u16) -> String {
 // === impl Process ===
 
 impl Process {
-    fn start(program: &Path, flags: &[String], log: PathBuf) -> anyhow::Result<Self> {
+    pub(crate) fn start(program: &Path, flags: &[String], log: PathBuf) -> anyhow::Result<Self> {
         let file = File::create(&log)?;
         let mut command = Command::new(program);
         command.args(flags).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
@@ -166,13 +193,13 @@ impl Process {
         Ok(Self { child, log })
     }
 
-    pub(super) fn pid(&self) -> i32 {
+    pub(crate) fn pid(&self) -> i32 {
         // Linux PIDs always fit.
         i32::try_from(self.child.id()).unwrap_or(i32::MAX)
     }
 
     /// Polls until `check` succeeds. The error includes the end of the log.
-    async fn wait_until<F>(&self, what: &str, check: impl FnMut() -> F) -> anyhow::Result<()>
+    pub(crate) async fn wait_until<F>(&self, what: &str, check: impl FnMut() -> F) -> anyhow::Result<()>
     where
         F: Future<Output = Option<()>>,
     {

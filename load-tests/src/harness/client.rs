@@ -23,13 +23,13 @@ use trireme_pki::{AuthorityName, Identity, Pair, Pki};
 const WINDOW: u32 = 4 << 20;
 
 /// The connection settings of an API server.
-pub(super) struct Access {
+pub(crate) struct Access {
     tls: TlsConnector,
     port: u16,
 }
 
 /// A connection; closed when dropped.
-pub(super) struct Client {
+pub(crate) struct Client {
     sender: SendRequest<Full<Bytes>>,
     port: u16,
     connection: JoinHandle<()>,
@@ -39,7 +39,7 @@ pub(super) struct Client {
 
 impl Access {
     /// Connects as an administrator to this loopback port.
-    pub(super) fn new(pki: &Pki, port: u16) -> anyhow::Result<Self> {
+    pub(crate) fn new(pki: &Pki, port: u16) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         for ca in CertificateDer::pem_file_iter(pki.authority_file(AuthorityName::Cluster))? {
             roots.add(ca?)?;
@@ -52,7 +52,7 @@ impl Access {
         Ok(Self { tls: TlsConnector::from(Arc::new(tls)), port })
     }
 
-    pub(super) async fn connect(&self) -> anyhow::Result<Client> {
+    pub(crate) async fn connect(&self) -> anyhow::Result<Client> {
         let tcp = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await?;
         tcp.set_nodelay(true)?;
         let tls = self.tls.connect(ServerName::try_from("localhost")?, tcp).await?;
@@ -69,7 +69,7 @@ impl Access {
 
 impl Client {
     /// Sends a request and returns the response body if it succeeded. Patches are merge patches.
-    pub(super) async fn open(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Incoming> {
+    pub(crate) async fn open(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Incoming> {
         let form = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
             .method(method.clone())
@@ -85,8 +85,14 @@ impl Client {
         Ok(body)
     }
 
+    /// Returns the body of a successful GET.
+    pub(crate) async fn get(&self, path: &str) -> anyhow::Result<String> {
+        let body = self.open(Method::GET, path, Bytes::new()).await?.collect().await?;
+        Ok(String::from_utf8(body.to_bytes().into())?)
+    }
+
     /// Sends a request, and reads and discards the whole response.
-    pub(super) async fn send(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<()> {
+    pub(crate) async fn send(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<()> {
         let mut response = self.open(method, path, body).await?;
         while let Some(frame) = response.frame().await {
             frame?;

@@ -15,14 +15,14 @@ const MAX_MEDIAN_SHARE: f64 = 0.05;
 const MAX_PEAK_SHARE: f64 = 0.2;
 
 /// The share of CPU time that other processes used in each turn.
-pub(super) struct Machine {
+pub(crate) struct Machine {
     load: String,
     before: f64,
     others: Vec<f64>,
 }
 
 /// The start of an interval in which other processes' CPU usage is measured.
-pub(super) struct Moment {
+pub(crate) struct Moment {
     at: Instant,
     /// The CPU seconds that other processes had used by then.
     others: f64,
@@ -30,7 +30,7 @@ pub(super) struct Moment {
 
 impl Machine {
     /// Samples the machine before any server is started.
-    pub(super) async fn sample() -> anyhow::Result<Self> {
+    pub(crate) async fn sample() -> anyhow::Result<Self> {
         let load = std::fs::read_to_string("/proc/loadavg")?;
         let load = load.split(' ').next().unwrap_or_default().to_owned();
         let started = Moment::now(&[])?;
@@ -39,7 +39,7 @@ impl Machine {
     }
 
     /// Records the usage since `since`. `own` are the measured processes and those that wait for their turn.
-    pub(super) fn record(&mut self, since: &Moment, own: &[i32]) -> anyhow::Result<()> {
+    pub(crate) fn record(&mut self, since: &Moment, own: &[i32]) -> anyhow::Result<()> {
         self.others.push(since.share_of_others(own)?);
         Ok(())
     }
@@ -54,7 +54,7 @@ impl Machine {
     }
 
     /// Describes the machine and its load in a paragraph.
-    pub(super) fn description(&self) -> anyhow::Result<String> {
+    pub(crate) fn description(&self) -> anyhow::Result<String> {
         let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
         let model = cpus.lines().find(|line| line.starts_with("model name")).and_then(|line| line.split(": ").nth(1));
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")?;
@@ -78,7 +78,7 @@ impl Machine {
 }
 
 impl Moment {
-    pub(super) fn now(own: &[i32]) -> anyhow::Result<Self> {
+    pub(crate) fn now(own: &[i32]) -> anyhow::Result<Self> {
         Ok(Self { at: Instant::now(), others: others(own)? })
     }
 

@@ -2,7 +2,7 @@
 
 /// Rows in the order in which they were first recorded.
 #[derive(Default)]
-pub(super) struct Table(Vec<Row>);
+pub(crate) struct Table(Vec<Row>);
 
 struct Row {
     name: String,
@@ -12,7 +12,7 @@ struct Row {
 
 impl Table {
     /// Records the result of one turn. `side` is 0 for Trireme and 1 for Kubernetes.
-    pub(super) fn record(&mut self, name: &str, side: usize, result: f64) {
+    pub(crate) fn record(&mut self, name: &str, side: usize, result: f64) {
         let at = self.0.iter().position(|row| row.name == name).unwrap_or_else(|| {
             self.0.push(Row { name: name.to_owned(), results: Default::default() });
             self.0.len() - 1
@@ -44,7 +44,7 @@ impl std::fmt::Display for Table {
 }
 
 /// The median: the higher middle value for an even count, and 0 for no values.
-pub(super) fn median(results: &[f64]) -> f64 {
+pub(crate) fn median(results: &[f64]) -> f64 {
     let mut sorted = results.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted.get(sorted.len() / 2).copied().unwrap_or_default()
