@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use tempfile::TempDir;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
-use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pair, Pki};
+use trireme_pki::{AuthorityName, Identity, Pair, Pki};
 use trireme_proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 use trireme_testkit::ports;
 
@@ -95,7 +95,7 @@ impl Cluster {
         let server = Server::start_with(&distribution.server, &pki, &distribution.api_flags).await?;
         let start = |binary: &Path, identity: Identity, mut flags: Vec<String>| {
             let kubeconfig = dir.path().join(format!("{}.kubeconfig", identity.file));
-            client_config(&pki, server.api_port, &identity)?.write(&kubeconfig)?;
+            server.write_kubeconfig(&kubeconfig, &pki, &identity)?;
             flags.extend([format!("--kubeconfig={}", kubeconfig.display()), "--secure-port=0".to_owned()]);
             flags.extend_from_slice(&distribution.client_flags);
             Process::start(binary, &flags, kubeconfig.with_extension("log"))
@@ -126,17 +126,6 @@ impl Cluster {
         store.compact(CompactionRequest { revision, physical: true }).await?;
         Ok(())
     }
-}
-
-fn client_config(pki: &Pki, port: u16, identity: &Identity) -> anyhow::Result<Kubeconfig> {
-    let Pair { cert, key } = pki.issue(identity)?;
-    Ok(Kubeconfig {
-        cluster: "benchmark".to_owned(),
-        server: format!("https://127.0.0.1:{port}"),
-        authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
-        user: identity.common_name.clone(),
-        credentials: Credentials::Certificate { cert, key },
-    })
 }
 
 fn controller_flags(pki: &Pki) -> Vec<String> {

@@ -16,7 +16,7 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
 };
-use trireme_pki::{AuthorityName, Identity, Pair, Pki};
+use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pair, Pki};
 use trireme_testkit::{poll, ports};
 
 use super::client::{Access, Client};
@@ -105,6 +105,19 @@ impl Server {
 
     pub(crate) async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
         futures::future::try_join_all((0..count).map(|_| self.access.connect())).await
+    }
+
+    /// Writes a kubeconfig with which a component connects as `identity`.
+    pub(crate) fn write_kubeconfig(&self, path: &Path, pki: &Pki, identity: &Identity) -> anyhow::Result<()> {
+        let Pair { cert, key } = pki.issue(identity)?;
+        let kubeconfig = Kubeconfig {
+            cluster: "benchmark".to_owned(),
+            server: url(self.api_port),
+            authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
+            user: identity.common_name.clone(),
+            credentials: Credentials::Certificate { cert, key },
+        };
+        Ok(kubeconfig.write(path)?)
     }
 
     pub(crate) fn pids(&self) -> [i32; 2] {

@@ -23,7 +23,7 @@ impl Table {
 
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        writeln!(f, "| | Trireme | Kubernetes | ratio | of all turns |\n|---|---|---|---|---|")?;
+        writeln!(f, "| | Trireme | upstream | ratio | of all turns |\n|---|---|---|---|---|")?;
         for Row { name, results: [trireme_side, upstream_side] } in &self.0 {
             let mut ratios: Vec<f64> = trireme_side
                 .iter()

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::ensure;
-use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pair, Pki};
+use trireme_pki::{Identity, Pki};
 
 use crate::{
     harness::{
@@ -65,7 +65,7 @@ async fn compare(options: &Options) -> anyhow::Result<()> {
     let [trireme, _] = Binaries::both(Path::new(""), Path::new(""))?;
     let server = Server::start(&trireme, &pki).await?;
     let kubeconfig = dir.path().join("kubeconfig");
-    write_kubeconfig(&kubeconfig, &pki, server.api_port)?;
+    server.write_kubeconfig(&kubeconfig, &pki, &Identity::user("proxy", Some("system:masters")))?;
     let (clients, endpoints) = (server.clients(CLIENTS).await?, Endpoints::listen().await?);
     let bench = Bench { clients, endpoints, changes: options.changes };
     services::create_node(&bench.clients[0]).await?;
@@ -117,16 +117,4 @@ impl Bench {
         };
         proxy.0.wait_until("a connection reaches the endpoint", reaches).await
     }
-}
-
-fn write_kubeconfig(path: &Path, pki: &Pki, port: u16) -> anyhow::Result<()> {
-    let Pair { cert, key } = pki.issue(&Identity::user("proxy", Some("system:masters")))?;
-    let kubeconfig = Kubeconfig {
-        cluster: "benchmark".to_owned(),
-        server: format!("https://127.0.0.1:{port}"),
-        authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
-        user: "proxy".to_owned(),
-        credentials: Credentials::Certificate { cert, key },
-    };
-    Ok(kubeconfig.write(path)?)
 }

@@ -12,7 +12,7 @@ use k8s_openapi::{List, api::core::v1::Pod};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::timeout;
-use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pair, Pki};
+use trireme_pki::{Identity, Pki};
 use trireme_testkit::{poll, ports};
 
 use super::{verify::Placement, workload};
@@ -72,7 +72,7 @@ impl Cluster {
     /// Starts Trireme's scheduler as `trireme up` does, or kube-scheduler without its client's rate limit.
     pub(super) fn start_scheduler(&self, side: Side, kube_scheduler: &Path) -> anyhow::Result<Process> {
         let kubeconfig = self.dir.path().join("scheduler.kubeconfig");
-        self.kubeconfig(&Identity::scheduler())?.write(&kubeconfig)?;
+        self.server.write_kubeconfig(&kubeconfig, &self.pki, &Identity::scheduler())?;
         let mut flags = vec![format!("--kubeconfig={}", kubeconfig.display()), "--secure-port=0".to_owned()];
         let binary = match side {
             Side::Trireme => {
@@ -85,17 +85,6 @@ impl Cluster {
             }
         };
         Process::start(&binary, &flags, kubeconfig.with_extension("log"))
-    }
-
-    fn kubeconfig(&self, identity: &Identity) -> anyhow::Result<Kubeconfig> {
-        let Pair { cert, key } = self.pki.issue(identity)?;
-        Ok(Kubeconfig {
-            cluster: "benchmark".to_owned(),
-            server: format!("https://127.0.0.1:{}", self.server.api_port),
-            authority: self.pki.authority(AuthorityName::Cluster).certificate().to_owned(),
-            user: identity.common_name.clone(),
-            credentials: Credentials::Certificate { cert, key },
-        })
     }
 
     pub(super) async fn create_pods(&self, pods: impl Iterator<Item = Value>) -> anyhow::Result<()> {
