@@ -40,7 +40,7 @@ impl Engine {
             Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
         };
         let key = fence.key.split_once('/');
-        if annotations.get(SPLIT).is_some() {
+        if annotations.contains_key(SPLIT) {
             let part = key.and_then(|(namespace, name)| shard::part(namespace, name));
             if part != annotations.get(PART).and_then(|part| part.parse().ok()) {
                 return outside(format!("{}, a key of another part", fence.key));
