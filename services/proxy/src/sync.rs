@@ -98,6 +98,8 @@ pub struct Syncer {
     health_checks: watch::Sender<Checks>,
     /// Until then, `health_checks` may hold those of an earlier syncer.
     checks_published: bool,
+    /// The last cleanup of conntrack entries failed, so the next one covers all Services.
+    cleanup_failed: bool,
     reacted: Reacted,
     backoff: Duration,
 }
@@ -122,6 +124,7 @@ impl Syncer {
             other_mode_removed: false,
             health_checks: watch::Sender::default(),
             checks_published: false,
+            cleanup_failed: false,
             reacted: Reacted::default(),
             backoff: Duration::ZERO,
         }
@@ -259,7 +262,13 @@ impl Syncer {
     }
 
     async fn clean_connections(&mut self) {
-        match conntrack::clean(&self.plan.take_udp_changes()).await {
+        let changed = self.plan.take_udp_changes();
+        let services = if self.cleanup_failed && !changed.is_empty() { self.plan.udp_services() } else { changed };
+        let cleaned = conntrack::clean(&services).await;
+        if !services.is_empty() {
+            self.cleanup_failed = cleaned.is_err();
+        }
+        match cleaned {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "removed stale UDP conntrack entries"),
             // Only old flows are misdirected, until their entries expire.

@@ -53,6 +53,11 @@ impl<K: Clone + Ord, V: Clone + PartialEq> Claims<K, V> {
         self.claims.len()
     }
 
+    /// The key's winning value.
+    pub(super) fn get(&self, key: &K) -> Option<&V> {
+        self.claims.get(key)?.last().map(|(_, value)| value)
+    }
+
     /// Each key with its winning value.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.claims.iter().filter_map(|(key, claims)| Some((key, &claims.last()?.1)))

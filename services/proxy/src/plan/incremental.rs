@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::claims::{Changes, Claims};
+use super::routing::Frontend;
 use super::{Options, Routing, nftables, route};
 use crate::Mode;
 use crate::catalog::{Catalog, Group, ServiceName};
@@ -23,6 +24,8 @@ pub(crate) struct Plan {
     node: Option<NodeView>,
     ports: BTreeMap<ServiceName, Vec<ServicePort>>,
     port_count: usize,
+    /// The Service to which each frontend leads; empty in iptables mode.
+    frontends: Claims<Frontend, ServiceName>,
     /// The nftables table; empty in iptables mode.
     chains: Claims<String, Vec<String>>,
     dynamic_sets: Claims<String, String>,
@@ -53,6 +56,16 @@ impl Plan {
         for (name, group) in &groups {
             self.update_service(name, group, &node, mode, options);
         }
+        if mode == Mode::Nftables {
+            // A Service also changes when it gains a frontend from another, or loses one.
+            let Changes { before, after } = self.frontends.take_changes();
+            let changed: BTreeSet<&ServiceName> = groups.keys().chain(before.values()).chain(after.values()).collect();
+            for name in changed {
+                let ports = self.ports.get(name).map_or(&[][..], Vec::as_slice);
+                let rules = nftables::service_rules(ports, &node, options, |key| self.frontends.get(key) == Some(name));
+                self.set_rules(name, rules);
+            }
+        }
         self.node = Some(node);
         all || !groups.is_empty()
     }
@@ -61,7 +74,8 @@ impl Plan {
         let services = group.service.as_slice();
         let ports = service_ports(services, &group.slices, node);
         if mode == Mode::Nftables {
-            self.set_rules(name, nftables::service_rules(&ports, node, options));
+            let frontends = route(&ports, node, options).dispatch.into_keys();
+            self.frontends.set(name, frontends.map(|frontend| (frontend, name.clone())));
         }
         let udp = UdpServices::new(&ports, node).addresses.into_iter();
         self.udp.set(name, udp.filter(|(_, endpoints)| !endpoints.is_empty()));
@@ -109,6 +123,10 @@ impl Plan {
     /// The UDP addresses whose endpoints have changed since the last call.
     pub(crate) fn take_udp_changes(&mut self) -> UdpServices {
         UdpServices { addresses: self.udp.take_changes().after }
+    }
+
+    pub(crate) fn udp_services(&self) -> UdpServices {
+        UdpServices { addresses: self.udp.to_map() }
     }
 
     pub(crate) fn health_checks(&self) -> Checks {

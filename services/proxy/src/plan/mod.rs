@@ -26,7 +26,7 @@ use crate::view::{NodeView, ServicePort};
 /// The contents of the nftables table for these service ports on this node.
 #[must_use]
 pub fn plan(ports: &[ServicePort], node: &NodeView, options: &Options) -> Ruleset {
-    let mut table = nftables::service_rules(ports, node, options);
+    let mut table = nftables::service_rules(ports, node, options, |_| true);
     table.elements.extend(nftables::node_rules(node, options).elements);
     table
 }

@@ -78,15 +78,42 @@ where
     }
 }
 
-#[test]
-fn the_incremental_plan_equals_the_full_plan() {
-    let options = Options {
+fn options() -> Options {
+    Options {
         table: "t".to_owned(),
         masquerade_mark: 0x4000,
         masquerade_all: false,
         cluster_cidrs: vec!["10.244.0.0/16".parse().unwrap()],
         node_ports: NodePorts::Primary,
-    };
+    }
+}
+
+#[test]
+fn a_contested_address_leads_to_one_service() {
+    let (mut services, mut slices) = (Vec::new(), Vec::new());
+    for (number, endpoints) in [(1, 3), (2, 1)] {
+        let name = format!("s{number}");
+        let spec =
+            json!({"clusterIP": format!("10.96.0.{number}"), "ports": [{"port": 80}], "externalIPs": ["203.0.113.1"]});
+        let service = json!({"metadata": {"namespace": "default", "name": name}, "spec": spec});
+        services.push(Arc::new(serde_json::from_str::<Service>(&service.to_string()).unwrap()));
+        let slice = json!({
+            "metadata": {"namespace": "default", "name": name, "labels": {"kubernetes.io/service-name": name}},
+            "addressType": "IPv4",
+            "ports": [{"name": "", "port": 8080}],
+            "endpoints": (0..endpoints).map(|n| json!({"addresses": [format!("10.244.{number}.{n}")]})).collect::<Vec<_>>(),
+        });
+        slices.push(Arc::new(serde_json::from_str::<EndpointSlice>(&slice.to_string()).unwrap()));
+    }
+    let node = NodeView::default();
+    let rules = plan(&service_ports(&services, &slices, &node), &node, &options());
+    let contested = rules.elements["tcp-endpoints"].iter().filter(|(key, _)| key.starts_with("203.0.113.1 "));
+    assert_eq!(contested.map(|(_, endpoint)| endpoint).collect::<Vec<_>>(), ["10.244.2.0 . 8080"]);
+}
+
+#[test]
+fn the_incremental_plan_equals_the_full_plan() {
+    let options = options();
     for seed in 0..20 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let (mut services, mut slices) = (BTreeMap::new(), BTreeMap::new());

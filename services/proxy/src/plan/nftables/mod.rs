@@ -5,6 +5,8 @@
 mod base;
 mod shared;
 
+use std::collections::BTreeMap;
+
 use sha2::{Digest as _, Sha256};
 use trireme_machinery::cidr::Cidr;
 
@@ -31,19 +33,31 @@ pub(super) fn node_rules(node: &NodeView, options: &Options) -> Ruleset {
     table
 }
 
-/// The part of the table for these service ports. If two have the same frontend, the later one gets it.
-pub(super) fn service_rules(ports: &[ServicePort], node: &NodeView, options: &Options) -> Ruleset {
+/// The part of the table for these service ports. A frontend leads to the last port that has it, and to none unless
+/// `is_own`: the endpoints of two ports must never be mixed in its map.
+pub(super) fn service_rules(
+    ports: &[ServicePort],
+    node: &NodeView,
+    options: &Options,
+    is_own: impl Fn(&Frontend) -> bool,
+) -> Ruleset {
     let mut table = Ruleset::default();
-    for port in ports {
-        let routing = route([port], node, options);
-        add_filters(&mut table, &routing);
+    let routings: Vec<Routing> = ports.iter().map(|port| route([port], node, options)).collect();
+    let frontends =
+        routings.iter().enumerate().flat_map(|(at, routing)| routing.dispatch.keys().map(move |key| (key, at)));
+    let mut last_port = BTreeMap::new();
+    last_port.extend(frontends);
+    for (at, (port, routing)) in ports.iter().zip(&routings).enumerate() {
+        add_filters(&mut table, routing);
         // Session affinity needs a set and a chain per endpoint, so nothing can be shared.
         let is_shared = port.affinity_seconds.is_none();
         if !is_shared {
-            add_own_chains(&mut table, &routing, options);
+            add_own_chains(&mut table, routing, options);
         }
-        for (frontend, chain) in &routing.dispatch {
-            let shared = shared::Renderer { frontend: *frontend, routing: &routing, options };
+        for (frontend, chain) in
+            routing.dispatch.iter().filter(|(frontend, _)| last_port[*frontend] == at && is_own(frontend))
+        {
+            let shared = shared::Renderer { frontend: *frontend, routing, options };
             let target = if is_shared { shared.add_chain(&mut table, chain) } else { name(chain) };
             let map = if frontend.address.is_some() { SERVICE_IPS } else { SERVICE_NODEPORTS };
             table.map(map, key(frontend), format!("goto {target}"));
