@@ -402,7 +402,14 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
         || Settings::sharded("trireme-test", SHARDS, "host").duration(Duration::from_secs(3)).split_threshold(50);
     let leases = [(); 2].map(|()| ShardLease::start(&fixture.client, settings(), &fixture.tasks));
     let workers = leases.each_ref().map(|lease| start(&fixture, lease, 4));
-    let reconciled = |text: &str| {
+    let undivided = leases.each_ref().map(|lease| {
+        let maps = Informer::<ConfigMap>::builder(&fixture.client).within(lease).start(&fixture.tasks);
+        let copies = Copies::new(&fixture, &maps);
+        let controller = Controller::new("undivided").watch(&maps, |map| vec![map.key()]).lease(lease).by_namespace();
+        fixture.tasks.spawn("undivided", controller.run(4, copies.clone()));
+        copies
+    });
+    let reconciled = |workers: &[Arc<Copies>; 2], text: &str| {
         workers.each_ref().map(|worker| {
             let all = worker.reconciles.lock();
             all.iter()
@@ -425,17 +432,24 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
     poll::holds("each has half of the parts", || leases.iter().all(is_even)).await.unwrap();
     write_all("split");
     poll::holds("each reconciles its own keys", || {
-        let (owned, reconciled) = (leases.each_ref().map(owned), reconciled("split"));
+        let (owned, reconciled) = (leases.each_ref().map(owned), reconciled(&workers, "split"));
         owned[0].len() + owned[1].len() == KEYS
             && (0..2).all(|at| !owned[at].is_empty() && owned[at].is_subset(&reconciled[at]))
     })
     .await
     .unwrap();
+    let has_all = || reconciled(&undivided, "split").iter().any(|keys| keys.len() == KEYS);
+    poll::holds("one worker has all keys of a controller that goes by namespace", has_all).await.unwrap();
+    let hold = leases.iter().find_map(|lease| lease.enter(&namespace)).unwrap();
+    assert_eq!(hold.fence("undivided", &format!("{namespace}/m-0")).key, namespace);
+    drop(hold);
 
     resize(0);
     poll::holds("one has all keys", || leases.iter().any(|lease| owned(lease).len() == KEYS)).await.unwrap();
     write_all("merged");
-    poll::holds("it reconciles all", || reconciled("merged").iter().any(|keys| keys.len() == KEYS)).await.unwrap();
+    poll::holds("it reconciles all", || reconciled(&workers, "merged").iter().any(|keys| keys.len() == KEYS))
+        .await
+        .unwrap();
     let (stored, _) = fixture.fake.list("leases", "");
     assert!(stored.iter().all(|(lease, _)| lease["metadata"]["annotations"][SPLIT].is_null()), "{stored:?}");
 }

@@ -122,7 +122,7 @@ pub struct Config {
     /// Number of shards that namespaces are divided into. The first worker of a cluster sets it for all.
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub shards: u32,
-    /// Number of objects from which a shard that exceeds one worker's share is split among all workers; 0 disables splits.
+    /// Number of objects from which a shard that far exceeds one worker's share is split among all workers; 0 disables splits.
     #[arg(long, value_name = "N", default_value_t = 200)]
     pub shard_split_threshold: u64,
     /// How long a worker may go without renewing before it loses its shard lease.

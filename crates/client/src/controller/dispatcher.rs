@@ -20,7 +20,7 @@ use super::executor::{Executor, Job, Outcome, Progress};
 use super::queue_metrics::QueueMetrics;
 use super::reactions::Reactions;
 use super::reconciler::Action;
-use super::terms::Term;
+use super::terms::{Term, Terms};
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings};
 use crate::queue::Work;
@@ -162,7 +162,8 @@ impl Handler<Input> for Dispatcher {
 impl Dispatcher {
     pub(super) fn spawn(executor: Executor, workers: usize, stopped: CancellationToken) -> Address<Self> {
         let (name, executor, runtime) = (executor.name, Arc::new(executor), Handle::current());
-        let handover = Arc::new(Mutex::new(Backlog::default()));
+        let handover =
+            Arc::new(Mutex::new(Backlog { terms: Terms::new(executor.sources.granularity), ..Backlog::default() }));
         let factory = move || Self {
             executor: executor.clone(),
             runtime: runtime.clone(),

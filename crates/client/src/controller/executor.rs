@@ -12,7 +12,7 @@ use trireme_telemetry::{Kind, SpanExt as _};
 
 use super::reconciler::{Action, ReconcileError, Reconciler};
 use super::source::Sources;
-use super::terms::Term;
+use super::terms::{Granularity, Term};
 use crate::clock::Clock;
 use crate::context::{self, Write};
 use crate::key::ObjectKey;
@@ -72,8 +72,12 @@ impl Executor {
     /// Aborts the reconciliation if its shard lease is lost.
     async fn reconcile_under_lease(&self, job: &Job) -> (Outcome, Vec<Write>) {
         let Some(lease) = &self.lease else { return self.reconcile(None, job).await };
+        let hold = match self.sources.granularity {
+            Granularity::Key => lease.enter_key(&job.work.key),
+            Granularity::Namespace => lease.enter(job.work.key.place()),
+        };
         // If the shard was reacquired, the informers may not have seen the intermediate holder's writes.
-        let hold = lease.enter_key(&job.work.key).filter(|hold| hold.epoch() == job.term.grant.epoch);
+        let hold = hold.filter(|hold| hold.epoch() == job.term.grant.epoch);
         let Some(hold) = hold.map(Arc::new) else { return (Outcome::Abandoned, Vec::new()) };
         tokio::select! {
             biased;

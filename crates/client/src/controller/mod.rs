@@ -27,6 +27,7 @@ use trireme_service::actor::Address;
 use self::dispatcher::Dispatcher;
 use self::executor::Executor;
 use self::source::{FromInformer, Source, Sources, TriggerOn};
+use self::terms::Granularity;
 use self::triggers::Triggers;
 use crate::clock::Clock;
 use crate::informer::{Change, Informer};
@@ -45,6 +46,7 @@ pub struct Controller {
     sources: Vec<Box<dyn Source>>,
     queue: WorkQueue<ObjectKey>,
     lease: Option<ShardLease>,
+    granularity: Granularity,
     clock: Clock,
     trace_window: Duration,
     resync: Option<Duration>,
@@ -62,6 +64,7 @@ impl Controller {
             sources: Vec::new(),
             queue: WorkQueue::new(),
             lease: None,
+            granularity: Granularity::Key,
             clock: Clock::system(),
             trace_window: Duration::from_secs(600),
             resync: None,
@@ -127,6 +130,14 @@ impl Controller {
     #[must_use]
     pub fn lease(mut self, lease: &ShardLease) -> Self {
         self.lease = Some(lease.clone());
+        self
+    }
+
+    /// Keeps all keys of a namespace on one worker even if its shard is split, for a reconciler that compares them in
+    /// memory.
+    #[must_use]
+    pub fn by_namespace(mut self) -> Self {
+        self.granularity = Granularity::Namespace;
         self
     }
 
@@ -204,9 +215,10 @@ impl Controller {
         workers: usize,
         reconciler: Arc<dyn Reconciler>,
     ) -> (ControllerHandle, impl Future<Output = ()> + Send + use<>) {
-        let Self { name, sources, queue, lease, clock, trace_window, resync, quiet, sync_timeout, always } = self;
+        let Self { name, sources, queue, lease, granularity, clock, trace_window, resync, quiet, sync_timeout, always } =
+            self;
         let scope = Scope::of(lease.as_ref());
-        let sources = Arc::new(Sources { controller: name, all: sources, scope, sync_timeout });
+        let sources = Arc::new(Sources { controller: name, all: sources, scope, granularity, sync_timeout });
         let stopped = CancellationToken::new();
         let executor = Executor { name, lease, sources: sources.clone(), reconciler, clock, trace_window, quiet };
         let dispatcher = Dispatcher::spawn(executor, workers.max(1), stopped.clone());

@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::sync::Notify;
 use trireme_telemetry::Hop;
 
-use super::terms::KeyFilter;
+use super::terms::{Granularity, KeyFilter};
 use crate::context::{Effect, Write};
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
@@ -30,6 +30,7 @@ pub(super) struct Sources {
     pub(super) controller: &'static str,
     pub(super) all: Vec<Box<dyn Source>>,
     pub(super) scope: Scope,
+    pub(super) granularity: Granularity,
     pub(super) sync_timeout: Option<Duration>,
 }
 

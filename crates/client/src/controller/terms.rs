@@ -8,7 +8,18 @@ use tokio_util::sync::CancellationToken;
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings, LeaseId};
 
+/// What a controller's work is divided by in a split shard.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Granularity {
+    /// Each key belongs to its part.
+    #[default]
+    Key,
+    /// All keys stay with the shard's own lease.
+    Namespace,
+}
+
 pub(super) struct Terms {
+    granularity: Granularity,
     /// The holdings that the terms belong to.
     held: Arc<Holdings>,
     open: BTreeMap<LeaseId, Term>,
@@ -24,19 +35,35 @@ pub(super) struct Term {
 
 /// The keys that some leases cover.
 pub(super) struct KeyFilter {
+    granularity: Granularity,
     held: Arc<Holdings>,
     leases: Vec<LeaseId>,
+}
+
+// === impl Granularity ===
+
+impl Granularity {
+    fn lease_of(self, held: &Holdings, key: &ObjectKey) -> LeaseId {
+        match self {
+            Self::Key => held.lease_of(key),
+            Self::Namespace => LeaseId::of_shard(held.shard_of(key.place())),
+        }
+    }
 }
 
 // === impl Terms ===
 
 impl Default for Terms {
     fn default() -> Self {
-        Self { held: Arc::new(Holdings::new(1, [])), open: BTreeMap::new() }
+        Self::new(Granularity::default())
     }
 }
 
 impl Terms {
+    pub(super) fn new(granularity: Granularity) -> Self {
+        Self { granularity, held: Arc::new(Holdings::new(1, [])), open: BTreeMap::new() }
+    }
+
     /// Applies new holdings, and ends the terms of lost leases. Returns whether there were any.
     pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
         let renumbered = self.held.shards() != held.shards();
@@ -59,7 +86,7 @@ impl Terms {
 
     /// The term of a key's lease, if there is one.
     pub(super) fn of(&self, key: &ObjectKey) -> Option<&Term> {
-        self.open.get(&self.held.lease_of(key))
+        self.open.get(&self.granularity.lease_of(&self.held, key))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -70,12 +97,12 @@ impl Terms {
 // === impl KeyFilter ===
 
 impl KeyFilter {
-    pub(super) fn new(held: Arc<Holdings>, terms: &[Term]) -> Self {
-        Self { held, leases: terms.iter().map(|term| term.grant.id).collect() }
+    pub(super) fn new(granularity: Granularity, held: Arc<Holdings>, terms: &[Term]) -> Self {
+        Self { granularity, held, leases: terms.iter().map(|term| term.grant.id).collect() }
     }
 
     pub(super) fn covers(&self, key: &ObjectKey) -> bool {
-        self.leases.contains(&self.held.lease_of(key))
+        self.leases.contains(&self.granularity.lease_of(&self.held, key))
     }
 
     /// Whether it covers any key of this object's shard. An object can queue the keys of other parts.

@@ -80,7 +80,7 @@ impl Triggers {
                 }
             }
         }
-        let batch = self.all_keys(Some(&KeyFilter::new(held.clone(), &terms)));
+        let batch = self.all_keys(Some(&KeyFilter::new(self.sources.granularity, held.clone(), &terms)));
         self.send(EnqueueAcquired(batch.work.into())).await;
     }
 
@@ -89,7 +89,7 @@ impl Triggers {
         let (source, scope) = (&self.sources.all[index], &self.sources.scope);
         if term.ended.run_until_cancelled(source.caught_up(scope, term.grant)).await.is_some() {
             let mut batch = Batch::default();
-            source.each(scope, Some(&KeyFilter::new(held, &[term])), &mut batch);
+            source.each(scope, Some(&KeyFilter::new(self.sources.granularity, held, &[term])), &mut batch);
             self.enqueue(batch.work).await;
         }
     }

@@ -82,11 +82,11 @@ impl Holdings {
     #[must_use]
     pub fn new(shards: u32, held: impl IntoIterator<Item = (u32, i64)>) -> Self {
         let terms = held.into_iter().map(|(shard, epoch)| (LeaseId::of_shard(shard), Term::new(epoch, Layout::Whole)));
-        Self { shards: 0, held: BTreeMap::new(), cached: BTreeMap::new() }.then(shards, terms.collect())
+        Self { shards: 0, held: BTreeMap::new(), cached: BTreeMap::new() }.successor(shards, terms.collect())
     }
 
     /// The holdings that follow these.
-    pub(super) fn then(&self, shards: u32, held: BTreeMap<LeaseId, Term>) -> Self {
+    pub(super) fn successor(&self, shards: u32, held: BTreeMap<LeaseId, Term>) -> Self {
         let mut cached = BTreeMap::new();
         for (id, term) in &held {
             let continues = self.shards == shards && self.is_current(*id, term.epoch);
@@ -177,6 +177,7 @@ impl Holdings {
 pub struct Hold {
     pub(super) id: LeaseId,
     epoch: i64,
+    split: bool,
     names: Arc<Names>,
     state: watch::Receiver<Arc<Holdings>>,
     _counted: TaskTrackerToken,
@@ -196,7 +197,8 @@ impl Hold {
         let counted = term.work.token();
         // Check again after being counted: a handover is published first, and waits for the count afterwards.
         let held = state.borrow().epoch_of(id) == Some(term.epoch);
-        held.then(|| Self { id, epoch: term.epoch, names: names.clone(), state: state.clone(), _counted: counted })
+        let Term { epoch, split, .. } = *term;
+        held.then(|| Self { id, epoch, split, names: names.clone(), state: state.clone(), _counted: counted })
     }
 
     /// The shard.
@@ -214,6 +216,9 @@ impl Hold {
     /// The fence of a controller's writes for a key.
     #[must_use]
     pub fn fence(&self, controller: &str, key: &str) -> Fence {
+        // A split shard's own lease covers its namespaces, but not the keys in them.
+        let is_namespace = self.split && self.id.part.is_none();
+        let key = key.split_once('/').filter(|_| is_namespace).map_or(key, |(namespace, _)| namespace);
         Fence {
             controller: controller.to_owned(),
             key: key.to_owned(),
@@ -264,11 +269,11 @@ mod tests {
             };
             held.iter().map(term).collect()
         };
-        let first = Holdings::new(1, []).then(1, parts(&[(7, 10)]));
-        let both = first.then(1, parts(&[(3, 20), (7, 10)]));
-        let second = both.then(1, parts(&[(3, 20)]));
+        let first = Holdings::new(1, []).successor(1, parts(&[(7, 10)]));
+        let both = first.successor(1, parts(&[(3, 20), (7, 10)]));
+        let second = both.successor(1, parts(&[(3, 20)]));
         assert_eq!([&first, &both, &second].map(|held| held.cached().epoch(0)), [Some(10); 3]);
-        assert_eq!(second.then(1, parts(&[(3, 30)])).cached().epoch(0), Some(30));
+        assert_eq!(second.successor(1, parts(&[(3, 30)])).cached().epoch(0), Some(30));
         assert_eq!(second.iter().count(), 0);
     }
 

@@ -1,9 +1,14 @@
 //! Shard leases: a worker's fenced ownership of ranges of keys.
 //!
+//! - A *group* is the workers that share one set of leases.
+//! - A *key* is the name of an object that a controller reconciles. A shard's key count is its number of objects.
+//! - A *part* is the subset of a split shard's keys that one lease covers.
+//! - A *term* is the time for which a worker holds a lease in one epoch. A [`Hold`] is one operation within it.
+//!
 //! Each worker renews a Lease of its own as a heartbeat, under an identity that is new at each start. Each shard has a
 //! record, also a Lease, which is written only when the shard moves. Its revision is the epoch that fences every write in
 //! the shard. Workers read the whole group with one linearizable list ([`api_records`]) and derive the same assignment from it
-//! ([`balance`]).
+//! ([`balance`]):
 //!
 //! - A shard is free when its holder has no Lease. It is acquired in a transaction that compares the record and checks that
 //!   the Lease is still absent.

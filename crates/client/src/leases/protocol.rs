@@ -73,7 +73,7 @@ impl Shared {
 
     /// Publishes the held leases to this process.
     pub(super) fn publish(&self, shards: u32, held: BTreeMap<LeaseId, Term>) {
-        self.state.send_modify(|holdings| *holdings = Arc::new(holdings.then(shards, held)));
+        self.state.send_modify(|holdings| *holdings = Arc::new(holdings.successor(shards, held)));
     }
 
     /// Publishes that no shard is held, which stops all work.

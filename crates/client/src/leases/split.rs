@@ -45,25 +45,26 @@ impl Sizes {
         self.threshold > 0 && self.workers > 1
     }
 
-    /// An own shard that has more than a worker's share of the keys in whole shards. It must also have most of this
-    /// worker's keys, since the other workers' counts lag while a cluster grows.
+    /// Whether this many keys exceed a worker's even share, times `quarters` / 4.
+    fn exceeds_share(&self, keys: u64, quarters: u64) -> bool {
+        keys.saturating_mul(self.workers * 4) > total(self.shards.iter()).saturating_mul(quarters)
+    }
+
+    /// An own shard that has more than one and a half times a worker's share. It must also have most of this worker's keys,
+    /// since the other workers' counts lag while a cluster grows.
     pub(super) fn to_split(&self) -> Option<u32> {
         let own = || self.whole().filter(|size| size.own);
         let largest = own().max_by_key(|size| size.keys)?;
         let has_room = self.shards.iter().filter(|size| size.split).count() < MAX_SPLIT_SHARDS;
         let is_oversized = largest.keys >= self.threshold
-            && largest.keys.saturating_mul(self.workers) > total(self.whole())
+            && self.exceeds_share(largest.keys, 6)
             && largest.keys.saturating_mul(2) > total(own());
         (self.may_split() && has_room && is_oversized).then_some(largest.shard)
     }
 
-    /// The own split shards that have less than half the size at which they would be split.
+    /// The own split shards that have fallen well below the size at which they would be split.
     pub(super) fn to_merge(&self) -> Vec<u32> {
-        let others = total(self.whole());
-        let is_small = |keys: u64| {
-            keys.saturating_mul(2) < self.threshold
-                || keys.saturating_mul(2 * self.workers) < others.saturating_add(keys)
-        };
+        let is_small = |keys: u64| keys.saturating_mul(2) < self.threshold || !self.exceeds_share(keys, 5);
         let own = self.shards.iter().filter(|size| size.own && size.split);
         own.filter(|size| !self.may_split() || is_small(size.keys)).map(|size| size.shard).collect()
     }
@@ -91,10 +92,17 @@ mod tests {
         assert_eq!(sizes(4, &[3, 200, 5], &[10, 20]).to_split(), Some(1));
         assert_eq!(sizes(4, &[3, 199, 5], &[10, 20]).to_split(), None, "it is small");
         assert_eq!(sizes(1, &[3, 5000], &[]).to_split(), None, "there is no other worker");
-        assert_eq!(sizes(2, &[1000], &[1000]).to_split(), None, "the load is even");
+        assert_eq!(sizes(2, &[1400], &[1000]).to_split(), None, "the load is nearly even");
         assert_eq!(sizes(4, &[10], &[5000]).to_split(), None, "another worker holds it");
         assert_eq!(sizes(32, &[400; 4], &[0; 124]).to_split(), None, "the other counts may be stale");
         assert_eq!(Sizes { threshold: 0, ..sizes(4, &[5000], &[]) }.to_split(), None, "splits are disabled");
+    }
+
+    #[test]
+    fn one_split_does_not_cause_the_next() {
+        let mut all = sizes(4, &[1000], &[5000]);
+        all.shards[1].split = true;
+        assert_eq!(all.to_split(), None);
     }
 
     #[test]

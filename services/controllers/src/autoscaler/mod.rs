@@ -52,14 +52,15 @@ struct Autoscalers {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let autoscalers = cluster.in_shards::<HorizontalPodAutoscaler>(&HorizontalPodAutoscaler::resource(), |all| all);
     let (pods, config) = (cluster.pods(), cluster.config.autoscaler);
-    let controller =
-        cluster.controller("horizontalpodautoscaler").quiet().reads(&pods).watch_changes(&autoscalers, |change| {
-            match change {
-                // Reacting to its own status would evaluate it in a loop.
-                Change::Updated { old, new } if old.spec == new.spec => Vec::new(),
-                change => vec![change.object().key()],
-            }
-        });
+    // Autoscalers that select the same Pods must find each other.
+    let controller = cluster.controller("horizontalpodautoscaler").by_namespace();
+    let controller = controller.quiet().reads(&pods).watch_changes(&autoscalers, |change| {
+        match change {
+            // Reacting to its own status would evaluate it in a loop.
+            Change::Updated { old, new } if old.spec == new.spec => Vec::new(),
+            change => vec![change.object().key()],
+        }
+    });
     let expiry = config.sync_period.saturating_mul(4).max(Duration::from_secs(600));
     let reconciler = Autoscalers {
         client: cluster.client.clone(),

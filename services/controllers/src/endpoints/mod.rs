@@ -29,7 +29,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let controller = cluster
         .controller(NAME)
         .watch(&services, |service| vec![service.key()])
-        .watch_changes(&pods, move |change| services_of(change, &all))
+        .depends_on(&pods, move |change| services_of(change, &all))
         .watch_changes(&endpoints, move |change| concerned(change, &known));
     let reconciler = EndpointsOfServices {
         client: cluster.client.clone(),

@@ -35,7 +35,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let controller = cluster
         .controller(NAME)
         .watch(&services, |service| vec![service.key()])
-        .watch_changes(&pods, move |change| services_of(change, &all))
+        .depends_on(&pods, move |change| services_of(change, &all))
         .watch(&slices, service_of)
         .reads(&nodes);
     let reconciler = Slices {

@@ -22,7 +22,7 @@ pub(super) struct Pool {
 impl<R: Records> LeaseManager<R> {
     pub(super) async fn acquire_or_rebalance(&mut self) {
         let counted = self.single || self.snapshot.shards.is_some();
-        if !counted || self.own == 0 || self.is_paused() {
+        if !counted || self.heartbeat_revision == 0 || self.is_paused() {
             // A worker without a Lease can hold no shards.
             return;
         }

@@ -19,16 +19,18 @@ impl<R: Records> LeaseManager<R> {
 
     async fn renew(&mut self) -> Result<(), Error> {
         let sent = Instant::now();
-        if self.own > 0 && sent.duration_since(self.renewed) < self.interval() {
+        if self.heartbeat_revision > 0 && sent.duration_since(self.renewed) < self.interval() {
             return Ok(());
         }
         let keys = self.shared.keys.borrow().clone();
         self.unconfirmed_since.get_or_insert(sent);
-        self.own = with_timeout(self.interval(), self.records.renew(&self.identity, self.own, &keys)).await?;
+        self.heartbeat_revision =
+            with_timeout(self.interval(), self.records.renew(&self.identity, self.heartbeat_revision, &keys)).await?;
         (self.renewed, self.unconfirmed_since) = (sent, None);
         if !self.snapshot.workers.contains_key(&self.identity) {
             let mut snapshot = GroupSnapshot::clone(&self.snapshot);
-            let (revision, duration, controller_set) = (self.own, self.duration, self.controller_set.clone());
+            let (revision, duration, controller_set) =
+                (self.heartbeat_revision, self.duration, self.controller_set.clone());
             snapshot
                 .workers
                 .insert(self.identity.clone(), Heartbeat { revision, duration, keys, controller_set, since: None });
@@ -71,8 +73,10 @@ impl<R: Records> LeaseManager<R> {
 
     /// Whether this worker must wait for one with other controllers.
     pub(super) fn has_older_incompatible(&mut self) -> bool {
-        let older_incompatible =
-            self.snapshot.older_incompatible(&self.identity, &self.controller_set, self.own > 0).cloned();
+        let older_incompatible = self
+            .snapshot
+            .older_incompatible(&self.identity, &self.controller_set, self.heartbeat_revision > 0)
+            .cloned();
         if let Some(worker) = older_incompatible.as_ref().filter(|_| self.older_incompatible.is_none()) {
             let reason = "its --controllers or version differ, or sharding is disabled";
             tracing::warn!(group = self.group, %worker, reason, "waiting for a worker with other controllers to exit");
@@ -85,9 +89,9 @@ impl<R: Records> LeaseManager<R> {
     pub(super) async fn stand_by(&mut self) {
         self.abort_all();
         self.publish();
-        if self.own > 0
+        if self.heartbeat_revision > 0
             && let Err(error) =
-                with_timeout(self.interval(), self.records.delete_worker(&self.identity, self.own)).await
+                with_timeout(self.interval(), self.records.delete_worker(&self.identity, self.heartbeat_revision)).await
         {
             tracing::debug!(group = self.group, %error, "failed to release shard leases");
         }

@@ -62,7 +62,7 @@ pub(super) struct LeaseManager<R> {
     /// The next step depends on a read that follows the last write.
     read_again: bool,
     /// The revision of the worker's own Lease, or 0 if it is missing or unknown.
-    own: i64,
+    heartbeat_revision: i64,
     /// When the last successful renewal was sent.
     renewed: Instant,
     /// When the first renewal with an unknown outcome was sent.
@@ -118,7 +118,7 @@ impl<R: Records> LeaseManager<R> {
             split_threshold: settings.split_threshold,
             merge_at: BTreeMap::new(),
             read_again: false,
-            own: 0,
+            heartbeat_revision: 0,
             renewed: Instant::now(),
             unconfirmed_since: None,
             last_read: Instant::now(),
@@ -159,7 +159,7 @@ impl<R: Records> LeaseManager<R> {
             // Renew only after a successful read, since others assign shards to live workers. Take over expired ones at
             // once.
             Ok(()) => {
-                if self.own == 0 {
+                if self.heartbeat_revision == 0 {
                     self.try_renew().await;
                 }
                 // Work under new leases need not wait for the rest of the round.

@@ -17,14 +17,14 @@ impl<R: Records> LeaseManager<R> {
     pub(super) async fn read_records(&mut self) -> Result<(), Error> {
         let mut snapshot = self.list().await?;
         let own = snapshot.workers.get(&self.identity).map_or(0, |heartbeat| heartbeat.revision);
-        if own > self.own
+        if own > self.heartbeat_revision
             && let Some(sent) = self.unconfirmed_since.take()
         {
             // The renewal succeeded, although its response was lost.
             self.renewed = sent;
         }
         // 0 means that another worker has expired this one.
-        self.own = own;
+        self.heartbeat_revision = own;
         self.adopt_shard_count(if self.single { 1 } else { snapshot.shards.unwrap_or(self.shards) });
         snapshot.records.retain(|id, _| id.shard < self.shards);
         snapshot.void_obsolete_parts();
