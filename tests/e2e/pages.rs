@@ -38,7 +38,7 @@ fn root() -> PathBuf {
 /// The flags that a page names but the binary's help does not.
 fn absent(page: &str, help: &str) -> anyhow::Result<Vec<String>> {
     let flag = Regex::new(r"`(--[a-z0-9-]+)")?;
-    let has = |flag: &str| help.split(|c: char| c.is_whitespace() || "=[,".contains(c)).any(|word| word == flag);
+    let has = |flag: &str| help.split(|c: char| c.is_whitespace() || "=[],".contains(c)).any(|word| word == flag);
     let named = flag.captures_iter(page).filter_map(|captures| captures.get(1)).map(|found| found.as_str());
     Ok(named.filter(|flag| !has(flag)).map(str::to_owned).collect())
 }

@@ -25,6 +25,13 @@ fn serves(cluster: &Cluster) -> anyhow::Result<()> {
     })
 }
 
+/// `trireme status` without the workers' shares, whose object counts lag.
+fn stable_status(cluster: &Cluster) -> anyhow::Result<(i32, serde_json::Value)> {
+    let (code, mut report) = status(&cluster.state())?;
+    report["workers"].take();
+    Ok((code, report))
+}
+
 #[test]
 fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     isolate()?;
@@ -33,7 +40,7 @@ fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     original.apply(WEB)?;
     let pods = ready_pods(&original, "app=web", 2)?;
     let host_state = || sh("ip -br link | cut -d' ' -f1; ls /run/netns; nft list tables | grep -v ' nat$' || true");
-    let before = (status(&original.state())?, host_state()?);
+    let before = (stable_status(&original)?, host_state()?);
 
     copy(&original, &copied)?;
     assert_eq!(status(&copied.state())?.1["status"], "Stopped");
@@ -43,7 +50,7 @@ fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     assert!(!original.kubectl("get configmaps")?.ok()?.contains("only-in-the-copy"));
     copied.stop()?;
     serves(&original)?;
-    assert_eq!((status(&original.state())?, host_state()?), before);
+    assert_eq!((stable_status(&original)?, host_state()?), before);
     assert_eq!(ready_pods(&original, "app=web", 2)?, pods);
 
     fs::rename(original.state(), moved.state())?;
