@@ -177,7 +177,7 @@ impl Counters {
     }
 }
 
-/// A copy of the cluster counts anew.
+/// A cloned snapshot recomputes its counts.
 impl Clone for Counters {
     fn clone(&self) -> Self {
         Self::default()
