@@ -70,8 +70,8 @@ class Observer:
         found = response.json()
         return list(found.get("items", [found]))
 
-    def is_satisfied(self, wait: Object) -> bool:
-        """Whether the condition of a `wait` step holds."""
+    def is_satisfied(self, wait: Object, since: str) -> bool:
+        """Whether the condition of a `wait` step holds, or held after revision `since` for an object that is gone."""
         if "event" in wait:
             target = Reference(wait["wait"])
             return any(
@@ -80,9 +80,12 @@ class Observer:
                 and re.search(wait.get("message", ""), event.get("message", ""))
                 for event in self._events([target.kind])
             )
-        where = wait.get("where", {})
-        matches = [all(_matches(where[path], lookup(item, path)) for path in where) for item in self.find(wait["wait"])]
-        return sum(matches) == int(wait.get("count", 1))
+        where, count = wait.get("where", {}), int(wait.get("count", 1))
+        items = self.find(wait["wait"])
+        if not items and where and count == 1 and Reference(wait["wait"]).name:
+            # A state that comes just before a deletion can fall between two polls.
+            return any(_matches_all(where, item) for item in self._versions(wait["wait"], since))
+        return sum(_matches_all(where, item) for item in items) == count
 
     def observe(self, queries: list[Object], responses: Object) -> Object:
         """The current state, in the format of a situation's `expected`."""
@@ -99,6 +102,13 @@ class Observer:
                 events = [event for event in self._events(selection.get("of")) if event.get("reason") not in ignored]
                 observed["events"] = sorted({_describe_event(event, normalizer) for event in events})
         return observed
+
+    def _versions(self, reference: str, since: str) -> list[Object]:
+        """The versions of one object after a revision."""
+        collection, _, name = self.path(reference).rpartition("/")
+        query = f"watch=1&timeoutSeconds=1&resourceVersion={since}&fieldSelector=metadata.name%3D{name}"
+        with self._client.stream(f"{collection}?{query}", {}) as stream:
+            return [event["object"] for event in map(json.loads, stream) if event["type"] != "ERROR"]
 
     def _events(self, kinds: list[str] | None) -> list[Object]:
         events = self.find("Event")
@@ -126,6 +136,10 @@ class Observer:
                 item["status"] = {key: value for key, value in item["status"].items() if key in status_fields}
             row = {path: normalizer.value(lookup(item, path), path.rpartition(".")[2]) for path in paths}
             yield {path: value for path, value in row.items() if value not in (None, {}, [])}
+
+
+def _matches_all(where: Object, item: Object) -> bool:
+    return all(_matches(expected, lookup(item, path)) for path, expected in where.items())
 
 
 def _matches(expected: Json, actual: Json) -> bool:

@@ -58,6 +58,8 @@ class Situation:
         self._observer = Observer(client, self._namespace)
         self._variables: dict[str, str] = {}
         self._responses: Object = {}
+        # The revision of the latest object that this situation created.
+        self._revision = ""
         self._nodes: set[str] = set()
         self._namespaces: list[str] = []
         # The paths of objects that deleting the namespaces would leave behind.
@@ -154,6 +156,7 @@ class Situation:
         response = self._client.call("POST", url(kind, namespace), manifest, headers)
         if response.status == HTTPStatus.CREATED:
             created = response.json()
+            self._revision = created["metadata"].get("resourceVersion", self._revision)
             self._variables |= {name: lookup(created, path) for name, path in step.get("keep", {}).items()}
             if kind == "Namespace":
                 self._namespaces.append(created["metadata"]["name"])
@@ -162,7 +165,7 @@ class Situation:
         return response
 
     def _wait(self, step: Object) -> None:
-        if not _poll(lambda: self._observer.is_satisfied(step), step.get("within", WAIT_TIMEOUT)):
+        if not _poll(lambda: self._observer.is_satisfied(step, self._revision), step.get("within", WAIT_TIMEOUT)):
             raise StepError(f"timed out: {json.dumps(step).replace(self._namespace, '${ns}')}")
 
     def _node_name(self, name: str) -> str:
