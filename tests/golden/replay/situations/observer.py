@@ -71,7 +71,7 @@ class Observer:
         return list(found.get("items", [found]))
 
     def is_satisfied(self, wait: Object, since: str) -> bool:
-        """Whether the condition of a `wait` step holds, or held after revision `since` for an object that is gone."""
+        """Whether the condition of a `wait` step holds, or, if it is transient, held after revision `since`."""
         if "event" in wait:
             target = Reference(wait["wait"])
             return any(
@@ -81,11 +81,10 @@ class Observer:
                 for event in self._events([target.kind])
             )
         where, count = wait.get("where", {}), int(wait.get("count", 1))
-        items = self.find(wait["wait"])
-        if not items and where and count == 1 and Reference(wait["wait"]).name:
-            # A state that comes just before a deletion can fall between two polls.
-            return any(_matches_all(where, item) for item in self._versions(wait["wait"], since))
-        return sum(_matches_all(where, item) for item in items) == count
+        if sum(_matches_all(where, item) for item in self.find(wait["wait"])) == count:
+            return True
+        versions = self._versions(wait["wait"], since) if wait.get("transient") else []
+        return any(_matches_all(where, version) for version in versions)
 
     def observe(self, queries: list[Object], responses: Object) -> Object:
         """The current state, in the format of a situation's `expected`."""
@@ -108,7 +107,10 @@ class Observer:
         collection, _, name = self.path(reference).rpartition("/")
         query = f"watch=1&timeoutSeconds=1&resourceVersion={since}&fieldSelector=metadata.name%3D{name}"
         with self._client.stream(f"{collection}?{query}", {}) as stream:
-            return [event["object"] for event in map(json.loads, stream) if event["type"] != "ERROR"]
+            events = list(map(json.loads, stream)) if stream.status == HTTPStatus.OK else None
+        if events is None or any(event["type"] == "ERROR" for event in events):
+            raise RuntimeError(f"failed to watch {reference}: status {stream.status}, events {events}")
+        return [event["object"] for event in events]
 
     def _events(self, kinds: list[str] | None) -> list[Object]:
         events = self.find("Event")
