@@ -31,6 +31,13 @@ pub mod trireme {
             tonic::include_proto!("trireme.store.v1");
         }
     }
+    /// The forwarding of writes from store members to their leader.
+    pub mod forward {
+        /// Version 1.
+        pub mod v1 {
+            tonic::include_proto!("trireme.forward.v1");
+        }
+    }
     /// The protocol between store members.
     pub mod raft {
         /// Version 1.
@@ -40,7 +47,7 @@ pub mod trireme {
     }
 }
 
-pub use trireme::{raft, store};
+pub use trireme::{forward, raft, store};
 
 /// The Node service of the Container Storage Interface.
 pub mod csi {

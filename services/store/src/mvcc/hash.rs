@@ -22,7 +22,7 @@ impl State {
             for number in [version.main, version.sub, version.create_revision, version.version, version.lease] {
                 hasher.update(&number.to_be_bytes());
             }
-            hasher.update(&version.value);
+            hasher.update(&version.value.to_bytes());
         }
         Ok((hasher.finalize(), at))
     }

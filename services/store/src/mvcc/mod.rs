@@ -6,12 +6,14 @@
 //! Invariants: `live` holds exactly the latest versions that are not deletions; `history` holds every other one that is
 //! visible at or after `compacted`, and those that [`State::trim`] has not reached; `log` has an entry for every revision
 //! after `trimmed`.
+mod cause;
 mod compact;
 mod hash;
 mod history;
 mod read;
 mod snapshot;
 mod txn;
+mod value;
 mod write;
 
 #[cfg(test)]
@@ -22,11 +24,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet, Vector};
 use trireme_proto::mvccpb::{Event, KeyValue, event::EventType};
-use trireme_proto::store::v1::Cause;
 
+use cause::PackedCause;
 pub(crate) use read::{Bounds, RangeQuery};
 pub(crate) use snapshot::{SnapshotReader, write_snapshot};
 pub(crate) use txn::{check_put, check_range, check_txn, is_read_only, puts_something};
+use value::Value;
 
 /// The revision of an empty store.
 pub(crate) const FIRST_REVISION: i64 = 1;
@@ -48,11 +51,11 @@ pub(crate) struct Version {
     /// Writes since the creation; 0 is a deletion.
     pub version: i64,
     /// The value.
-    pub value: Bytes,
+    pub value: Value,
     /// The attached lease, or 0.
     pub lease: i64,
     /// The cause of the write.
-    pub cause: Option<Box<Cause>>,
+    pub cause: Option<PackedCause>,
 }
 
 impl Version {
@@ -68,13 +71,13 @@ impl Version {
             create_revision: self.create_revision,
             mod_revision: self.main,
             version: self.version,
-            value: self.value.clone(),
+            value: self.value.to_bytes(),
             lease: self.lease,
-            cause: self.cause.as_deref().cloned(),
+            cause: self.cause.as_ref().map(PackedCause::unpack),
         }
     }
 
-    /// The approximate size in bytes.
+    /// The approximate size in bytes, without compression.
     pub(crate) fn size(&self) -> usize {
         128 + self.key.len() + self.value.len()
     }

@@ -1,5 +1,5 @@
 //! Ranges over the state.
-use std::cmp::Ordering;
+use std::cmp::Reverse;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -120,19 +120,23 @@ impl RangeQuery<'_> {
         if target == SortTarget::Key && self.in_stored_order() {
             return;
         }
-        let compare = |a: &Arc<Version>, b: &Arc<Version>| -> Ordering {
-            match target {
-                SortTarget::Key => a.key.cmp(&b.key),
-                SortTarget::Version => a.version.cmp(&b.version),
-                SortTarget::Create => a.create_revision.cmp(&b.create_revision),
-                SortTarget::Mod => a.main.cmp(&b.main),
-                SortTarget::Value => a.value.cmp(&b.value),
-            }
-        };
-        match self.0.sort_order() {
-            SortOrder::Descend => found.sort_by(|a, b| compare(b, a)),
-            SortOrder::None | SortOrder::Ascend => found.sort_by(compare),
+        let descending = self.0.sort_order() == SortOrder::Descend;
+        match target {
+            SortTarget::Key => sort_by(found, descending, |version| version.key.clone()),
+            SortTarget::Version => sort_by(found, descending, |version| version.version),
+            SortTarget::Create => sort_by(found, descending, |version| version.create_revision),
+            SortTarget::Mod => sort_by(found, descending, |version| version.main),
+            SortTarget::Value => sort_by(found, descending, |version| version.value.to_bytes()),
         }
+    }
+}
+
+/// A stable sort that computes each key once, since a value may have to be decompressed.
+fn sort_by<K: Ord>(versions: &mut [Arc<Version>], descending: bool, key: impl Fn(&Version) -> K) {
+    if descending {
+        versions.sort_by_cached_key(|version| Reverse(key(version)));
+    } else {
+        versions.sort_by_cached_key(|version| key(version));
     }
 }
 

@@ -9,7 +9,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use trireme_proto::raft::v1::{SnapshotAlarm, SnapshotHead, SnapshotLease, SnapshotMeta, SnapshotVersion};
 
-use super::{Change, Key, Lease, State, Version};
+use super::{Change, Key, Lease, PackedCause, State, Value, Version};
 use crate::error::{Error, Result};
 
 const MAGIC: &[u8; 12] = b"trireme-snap";
@@ -49,9 +49,9 @@ pub(crate) fn write_snapshot(
             sub: version.sub,
             create_revision: version.create_revision,
             version: version.version,
-            value: version.value.clone(),
+            value: version.value.to_bytes(),
             lease: version.lease,
-            cause: version.cause.as_deref().cloned(),
+            cause: version.cause.as_ref().map(PackedCause::unpack),
         };
         write_frame(&mut out, &frame)?;
     }
@@ -131,9 +131,9 @@ impl<R: Read> SnapshotReader<R> {
                 sub: v.sub,
                 create_revision: v.create_revision,
                 version: v.version,
-                value: v.value,
+                value: Value::new(v.value),
                 lease: v.lease,
-                cause: v.cause.map(Box::new),
+                cause: v.cause.as_ref().map(PackedCause::new),
             }));
         }
         self.check_digest()?;

@@ -279,7 +279,7 @@ fn holds_for(compare: &Compare, version: Option<&Version>) -> bool {
         CompareTarget::Lease => number(|v| v.lease).cmp(&of(matches!(union, Some(TargetUnion::Lease(_))))),
         CompareTarget::Value => {
             let wanted: &[u8] = if let Some(TargetUnion::Value(value)) = union { value } else { b"" };
-            version.map_or(&b""[..], |v| &v.value).cmp(wanted)
+            version.map_or_else(Bytes::new, |v| v.value.to_bytes())[..].cmp(wanted)
         }
     };
     match CompareResult::try_from(compare.result) {
@@ -319,13 +319,13 @@ impl WriteTxn<'_> {
         let before = self.state().get(&request.key).cloned();
         let kept = before.as_ref();
         let value = if request.ignore_value {
-            kept.map_or_else(Bytes::new, |v| v.value.clone())
+            kept.map_or_else(Bytes::new, |v| v.value.to_bytes())
         } else {
             request.value.clone()
         };
         let lease = if request.ignore_lease { kept.map_or(0, |v| v.lease) } else { request.lease };
         let prev_kv = kept.filter(|_| request.prev_kv).map(|v| v.to_key_value());
-        self.put(&request.key, before, value, lease, request.cause.clone());
+        self.put(&request.key, before, value, lease, request.cause.as_ref());
         PutResponse { header: header(self.revision()), prev_kv }
     }
 

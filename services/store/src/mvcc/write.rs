@@ -4,7 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use trireme_proto::store::v1::Cause;
 
-use super::{Bounds, Change, Key, State, Version};
+use super::{Bounds, Change, Key, PackedCause, State, Value, Version};
 
 /// A write transaction. Its changes are visible in the state immediately; [`WriteTxn::finish`] commits them as a
 /// revision.
@@ -27,14 +27,14 @@ impl<'a> WriteTxn<'a> {
         self.state.revision + i64::from(!self.changes.is_empty())
     }
 
-    /// Replaces `before`, the latest version of the key. The value is stored without copying it.
+    /// Replaces `before`, the latest version of the key.
     pub(super) fn put(
         &mut self,
         key: &[u8],
         before: Option<Arc<Version>>,
         value: Bytes,
         lease: i64,
-        cause: Option<Cause>,
+        cause: Option<&Cause>,
     ) {
         let main = self.state.revision + 1;
         let (create_revision, version) = before.as_ref().map_or((main, 1), |v| (v.create_revision, v.version + 1));
@@ -44,9 +44,9 @@ impl<'a> WriteTxn<'a> {
             sub: self.changes.len() as i64,
             create_revision,
             version,
-            value,
+            value: Value::new(value),
             lease,
-            cause: cause.map(Box::new),
+            cause: cause.map(PackedCause::new),
         });
         let old_lease = before.as_ref().map_or(0, |v| v.lease);
         if old_lease != lease {
@@ -78,9 +78,9 @@ impl<'a> WriteTxn<'a> {
             sub: self.changes.len() as i64,
             create_revision: 0,
             version: 0,
-            value: Bytes::new(),
+            value: Value::default(),
             lease: 0,
-            cause: cause.cloned().map(Box::new),
+            cause: cause.map(PackedCause::new),
         });
         self.state.detach(before.lease, &before.key);
         self.state.live_size -= before.size();

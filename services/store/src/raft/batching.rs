@@ -61,10 +61,14 @@ impl Batches {
         self.next.is_some()
     }
 
-    /// Takes as many of the queued commands as fit into a batch.
+    /// Takes as many of the queued commands as fit into a batch. Those of cancelled or timed-out requests are dropped, so
+    /// the batch may be empty.
     pub(super) fn take(&mut self) -> (Vec<Proposal>, Vec<Responder>) {
         let (mut proposals, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some((proposal, responder)) = self.next.take().or_else(|| self.queue.try_recv().ok()) {
+            if responder.is_closed() {
+                continue;
+            }
             bytes += proposal.command.len();
             if proposals.len() == BATCH_COMMANDS || (bytes > BATCH_BYTES && !proposals.is_empty()) {
                 self.next = Some((proposal, responder));
@@ -85,9 +89,10 @@ mod tests {
     async fn batches_keep_the_order_and_the_limits() {
         let (queue, mut batches) = queue();
         let sizes = [vec![BATCH_BYTES + 1, BATCH_BYTES - 1, 1], vec![1; BATCH_COMMANDS + 1]].concat();
-        for size in &sizes {
-            drop(queue.submit(Proposal { traceparent: "".into(), command: vec![0; *size].into() }));
-        }
+        let submit = |size: &usize| queue.submit(Proposal { traceparent: "".into(), command: vec![0; *size].into() });
+        // The command of a cancelled request is not proposed.
+        drop(submit(&7));
+        let _waiting: Vec<_> = sizes.iter().map(submit).collect();
         drop(queue);
         let mut taken: Vec<Vec<usize>> = Vec::new();
         while batches.ready().await {

@@ -18,8 +18,8 @@ use crate::mvcc::{self, Change, Lease, State};
 
 type Changes = Option<Arc<[Change]>>;
 
-/// Decodes a command. A value that makes up most of it shares its allocation, so that the log and the state need one copy.
-/// Smaller values are copied, since they would keep the rest alive after the log is purged.
+/// Decodes a command. A value that makes up most of it shares its allocation, so that the state need not copy it
+/// unless it is compressed. Smaller values are copied, since they would keep the rest alive after the log is purged.
 pub(super) fn decode(encoded: &Bytes) -> Result<pb::Command, prost::DecodeError> {
     let mut command = pb::Command::decode(encoded.clone())?;
     let mut copy_if_small = |put: &mut PutRequest| {
@@ -140,7 +140,7 @@ mod tests {
         let encoded = Bytes::from(pb::Command { op: Some(Op::Txn(txn)) }.encode_to_vec());
         let mut state = State::default();
         execute(&mut state, decode(&encoded).unwrap(), 1).unwrap();
-        let shares = |key: &[u8]| encoded.as_ptr_range().contains(&state.get(key).unwrap().value.as_ptr());
+        let shares = |key: &[u8]| encoded.as_ptr_range().contains(&state.get(key).unwrap().value.to_bytes().as_ptr());
         assert!(shares(b"large") && !shares(b"small"));
     }
 }

@@ -6,6 +6,9 @@ use prost::Message as _;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
+use trireme_proto::forward::v1::forward_client::ForwardClient;
+use trireme_proto::forward::v1::forward_server::{Forward, ForwardServer};
+use trireme_proto::forward::v1::{Outcome, ProposeAllRequest, ProposeAllResponse};
 use trireme_proto::raft::v1 as pb;
 
 use super::batching::{Batches, Committed};
@@ -13,14 +16,6 @@ use super::network::{MESSAGE_BYTES, was_not_sent};
 use super::types::{Proposal, proposal_from_proto, proposal_to_proto};
 use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
-use wire::forward_client::ForwardClient;
-use wire::forward_server::{Forward, ForwardServer};
-use wire::{Outcome, ProposeAllRequest, ProposeAllResponse};
-
-#[allow(unreachable_pub, reason = "generated code")]
-mod wire {
-    tonic::include_proto!("trireme.forward.v1");
-}
 
 /// The number of calls in flight: one is committed while the next is already queued on the leader.
 const MAX_IN_FLIGHT: usize = 2;
@@ -37,6 +32,9 @@ impl Node {
         while batches.ready().await {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let (node, (proposals, responders)) = (self.clone(), batches.take());
+            if proposals.is_empty() {
+                continue;
+            }
             tokio::spawn(async move {
                 let results = node.forward(&proposals).await;
                 let results = results.unwrap_or_else(|error| proposals.iter().map(|_| Err(error.clone())).collect());
@@ -57,7 +55,7 @@ impl Node {
                 ProposeAllRequest { cluster_id, proposals: proposals.iter().map(proposal_to_proto).collect() };
             let mut client = ForwardClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
             match client.propose_all(request).await {
-                Ok(response) => Ok(response.into_inner().outcomes.into_iter().map(LeaderResponse::from).collect()),
+                Ok(response) => Ok(response.into_inner().outcomes.into_iter().map(response_of).collect()),
                 // The leader runs an earlier version.
                 Err(status) if status.code() == Code::Unimplemented => {
                     let calls = proposals.iter().map(|proposal| {
@@ -109,7 +107,7 @@ impl Forward for ForwardService {
             proposals.into_iter().map(|proposal| queue.submit(proposal_from_proto(proposal))).collect();
         let mut outcomes = Vec::with_capacity(results.len());
         for result in results {
-            outcomes.push(result.await.into());
+            outcomes.push(outcome_of(result.await));
         }
         Ok(Response::new(ProposeAllResponse { outcomes }))
     }
@@ -135,19 +133,15 @@ impl TryFrom<pb::ProposeResponse> for Committed {
     }
 }
 
-impl From<Result<Committed>> for Outcome {
-    fn from(result: Result<Committed>) -> Self {
-        match result.map_err(Status::from) {
-            Ok(committed) => Self { response: Some(committed.into()), ..Self::default() },
-            Err(status) => Self { response: None, code: status.code().into(), message: status.message().to_owned() },
-        }
+fn outcome_of(result: Result<Committed>) -> Outcome {
+    match result.map_err(Status::from) {
+        Ok(committed) => Outcome { response: Some(committed.into()), ..Outcome::default() },
+        Err(status) => Outcome { response: None, code: status.code().into(), message: status.message().to_owned() },
     }
 }
 
-impl From<Outcome> for LeaderResponse {
-    fn from(Outcome { response, code, message }: Outcome) -> Self {
-        response.ok_or_else(|| Status::new(code.into(), message))
-    }
+fn response_of(Outcome { response, code, message }: Outcome) -> LeaderResponse {
+    response.ok_or_else(|| Status::new(code.into(), message))
 }
 
 #[cfg(test)]
@@ -155,7 +149,7 @@ mod tests {
     use super::*;
 
     fn received(result: Result<Committed>) -> Result<Committed> {
-        LeaderResponse::from(Outcome::from(result)).map_err(failure)?.try_into()
+        response_of(outcome_of(result)).map_err(failure)?.try_into()
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The Raft log. Entries since the last snapshot are cached in memory and stored in the [`wal`](super::wal).
+//! The Raft log. Entries since the last snapshot are stored in the [`wal`](super::wal), and the latest are cached in memory.
 //!
 //! One thread owns the files and performs group commits: one frame and one fsync for all waiting writes.
 use std::fmt::Debug;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ use super::snapshot_store::{Damaged, DurableIndex};
 use super::types::{
     Entry, LogId, StorageError, TypeConfig, Vote, entry_size, entry_to_proto, log_id_to_proto, vote_to_proto,
 };
-use super::wal::{Contents, Wal};
+use super::wal::{Contents, Locations, Wal};
 use crate::error::{Error, Result};
 
 /// The approximate size in bytes of the entries in one replication message.
@@ -37,6 +37,7 @@ enum Write {
 #[derive(Clone)]
 pub(crate) struct Log {
     contents: Arc<Mutex<Contents>>,
+    locations: Locations,
     bytes: Arc<AtomicUsize>,
     writes: mpsc::Sender<Write>,
     durable: DurableIndex,
@@ -52,10 +53,10 @@ impl Log {
         durable: DurableIndex,
     ) -> Result<Self> {
         let (wal, contents) = Wal::open(dir, snapshot, damaged)?;
-        let bytes = contents.entries.iter().map(entry_size).sum();
+        let (bytes, locations) = (Arc::new(AtomicUsize::new(total_size(&contents))), wal.locations());
         let (writes, queue) = mpsc::channel();
         std::thread::Builder::new().name("store-wal".into()).spawn(move || write_all(wal, &queue))?;
-        Ok(Self { contents: Arc::new(Mutex::new(contents)), bytes: Arc::new(AtomicUsize::new(bytes)), writes, durable })
+        Ok(Self { contents: Arc::new(Mutex::new(contents)), locations, bytes, writes, durable })
     }
 
     /// The size of the retained entries, in bytes.
@@ -82,20 +83,61 @@ impl Log {
     pub(crate) fn size_after(&self, index: u64) -> (usize, usize) {
         let contents = self.contents.lock();
         // Most entries are usually after it, so the others are subtracted.
-        let others = contents.entries.iter().take_while(|e| e.log_id.index <= index);
-        others.fold((self.bytes(), contents.entries.len()), |(bytes, count), e| (bytes - entry_size(e), count - 1))
+        let others = contents.sizes().take_while(|(id, _)| id.index <= index);
+        let all = (self.bytes(), contents.evicted.len() + contents.entries.len());
+        others.fold(all, |(bytes, count), (_, size)| (bytes - size, count - 1))
     }
 
     /// The last index that can be purged while retaining the latest entries, up to `bytes` and `count`.
     pub(crate) fn purgeable(&self, bytes: usize, count: usize) -> Option<u64> {
         let contents = self.contents.lock();
         let (mut retained_bytes, mut retained) = (0, 0);
-        let mut older = contents.entries.iter().rev().skip_while(|entry| {
-            retained_bytes += entry_size(entry);
+        let mut older = contents.sizes().rev().skip_while(|(_, size)| {
+            retained_bytes += size;
             retained += 1;
             retained_bytes <= bytes && retained <= count
         });
-        older.next().map(|entry| entry.log_id.index)
+        older.next().map(|(id, _)| id.index)
+    }
+
+    /// Evicts entries up to `applied` from memory, oldest first, until at most `bytes` are cached.
+    pub(crate) fn evict(&self, applied: u64, bytes: usize) {
+        let mut contents = self.contents.lock();
+        let mut cached = self.bytes() - contents.evicted.iter().map(|(_, size)| size).sum::<usize>();
+        let may_evict =
+            |entry: &mut Entry| entry.log_id.index <= applied && self.locations.contains(entry.log_id.index);
+        while cached > bytes
+            && let Some(entry) = contents.entries.pop_front_if(may_evict)
+        {
+            cached -= entry_size(&entry);
+            contents.evicted.push_back((entry.log_id, entry_size(&entry)));
+        }
+    }
+
+    /// Reads the entries in a range, as many as fit into `limit` bytes but at least one.
+    async fn read(&self, range: Range<u64>, limit: usize) -> Result<Vec<Entry>> {
+        let mut bytes = 0;
+        let mut fits = |size: usize| {
+            let is_first = bytes == 0;
+            bytes += size;
+            is_first || bytes <= limit
+        };
+        let (evicted, cached) = {
+            let contents = self.contents.lock();
+            let skipped = contents.evicted.partition_point(|(id, _)| id.index < range.start);
+            let evicted =
+                contents.evicted.range(skipped..).take_while(|(id, size)| id.index < range.end && fits(*size));
+            let evicted = evicted.map(|(id, _)| id.index..id.index + 1).reduce(|first, last| first.start..last.end);
+            let skipped = contents.entries.partition_point(|entry| entry.log_id.index < range.start);
+            let cached = contents.entries.range(skipped..);
+            let cached = cached.take_while(|entry| entry.log_id.index < range.end && fits(entry_size(entry)));
+            // A purge removes entries from `contents` before it removes their files.
+            (evicted.map(|indexes| self.locations.open(&indexes)).transpose()?, cached.cloned().collect())
+        };
+        let Some(evicted) = evicted else { return Ok(cached) };
+        let mut entries = tokio::task::spawn_blocking(|| evicted.read()).await??;
+        entries.extend(cached);
+        Ok(entries)
     }
 
     fn send(&self, write: Write) -> Result<()> {
@@ -109,8 +151,12 @@ impl Log {
     }
 
     fn recount(&self, contents: &Contents) {
-        self.bytes.store(contents.entries.iter().map(entry_size).sum(), Ordering::Relaxed);
+        self.bytes.store(total_size(contents), Ordering::Relaxed);
     }
+}
+
+fn total_size(contents: &Contents) -> usize {
+    contents.sizes().map(|(_, size)| size).sum()
 }
 
 /// The writer thread. It exits when the last handle is dropped, or at the first failed write, since the disk's contents
@@ -166,6 +212,10 @@ fn failed(error: Error) -> StorageError {
     StorageIOError::write_logs(openraft::AnyError::new(&error)).into()
 }
 
+fn read_failed(error: Error) -> StorageError {
+    StorageIOError::read_logs(openraft::AnyError::new(&error)).into()
+}
+
 impl RaftLogReader<TypeConfig> for Log {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
@@ -176,23 +226,16 @@ impl RaftLogReader<TypeConfig> for Log {
             Bound::Excluded(i) => i + 1,
             Bound::Unbounded => 0,
         };
-        let contents = self.contents.lock();
-        let first = contents.entries.front().map_or(0, |e| e.log_id.index);
-        let skip = usize::try_from(start.saturating_sub(first)).unwrap_or(usize::MAX).min(contents.entries.len());
-        let from = contents.entries.range(skip..);
-        Ok(from.take_while(|e| range.contains(&e.log_id.index)).cloned().collect())
+        let end = match range.end_bound() {
+            Bound::Included(i) => i.saturating_add(1),
+            Bound::Excluded(i) => *i,
+            Bound::Unbounded => u64::MAX,
+        };
+        self.read(start..end, usize::MAX).await.map_err(read_failed)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        let mut entries = self.try_get_log_entries(start..end).await?;
-        let mut bytes = 0;
-        let fits = entries.iter().take_while(|e| {
-            bytes += entry_size(e);
-            bytes <= READ_BYTES
-        });
-        let fits = fits.count().max(1);
-        entries.truncate(fits);
-        Ok(entries)
+        self.read(start..end, READ_BYTES).await.map_err(read_failed)
     }
 }
 

@@ -23,6 +23,9 @@ pub(super) async fn run(raft: Raft, mut batches: Batches) {
         let needed = if has_one_voter(&server.borrow().membership_config) { MAX_IN_FLIGHT } else { 1 };
         let Ok(slot) = slots.clone().acquire_many_owned(needed).await else { return };
         let (proposals, waiting) = batches.take();
+        if proposals.is_empty() {
+            continue;
+        }
         batch_commands.record(proposals.len() as f64);
         let raft = raft.clone();
         tokio::spawn(async move {

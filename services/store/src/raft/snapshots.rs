@@ -1,4 +1,4 @@
-//! Decides when to take a snapshot, and how much of the log to purge.
+//! Decides when to take a snapshot, and how much of the log to purge or evict from memory.
 use std::time::Duration;
 
 use super::{Inner, Node};
@@ -8,6 +8,8 @@ const SNAPSHOT_BYTES: usize = 4 << 20;
 /// The bytes and number of entries retained after a snapshot, for slightly lagging members.
 const RETAINED_BYTES: usize = 1 << 20;
 const RETAINED_ENTRIES: usize = 1000;
+/// The bytes of applied entries that stay in memory. A member that lags further is served from the log's files.
+const CACHED_BYTES: usize = 8 << 20;
 
 impl Node {
     /// Triggers snapshots, and purges entries that a snapshot covers.
@@ -16,6 +18,7 @@ impl Node {
         let Inner { log, raft, settings, .. } = &*self.0;
         loop {
             ticks.tick().await;
+            log.evict(self.view().applied, CACHED_BYTES);
             let (saved, purged) = {
                 let metrics = raft.metrics();
                 let m = metrics.borrow();

@@ -79,3 +79,47 @@ async fn the_state_machine_starts_from_its_snapshot() {
     // Another cluster's snapshot is rejected.
     assert!(Machine::open(dir.path(), 2).is_err());
 }
+
+#[tokio::test]
+async fn evicted_entries_are_read_from_the_files() {
+    use openraft::RaftLogReader;
+    use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
+
+    let dir = tempfile::tempdir().unwrap();
+    let (_, durable) = tokio::sync::watch::channel(Some(u64::MAX));
+    let open = |snapshot| Log::open(dir.path(), snapshot, &[], durable.clone()).unwrap();
+    // Forty entries of 1 MiB fill more than two files.
+    let large = |term, index| {
+        let proposal = Proposal { traceparent: "".into(), command: vec![(term + index) as u8; 1 << 20].into() };
+        let log_id = LogId::new(openraft::CommittedLeaderId::new(term, 1), index);
+        Entry { log_id, payload: openraft::EntryPayload::Normal(Batch(Arc::new([proposal]))) }
+    };
+    let mut log = open(None);
+    for first in (0..20).step_by(4) {
+        log.blocking_append((first..first + 4).map(|index| large(1, index)).collect::<Vec<_>>()).await.unwrap();
+    }
+    // A new leader replaces entries from the middle of a frame in an earlier file.
+    log.truncate(large(1, 14).log_id).await.unwrap();
+    for index in 14..34 {
+        log.blocking_append([large(2, index)]).await.unwrap();
+    }
+    let expected: Vec<_> = (0..34).map(|index| large(if index < 14 { 1 } else { 2 }, index)).collect();
+    for mut log in [log, open(None)] {
+        let size = log.size_after(5);
+        log.evict(30, 0);
+        assert_eq!((log.size_after(5), log.last_index()), (size, 33));
+        assert!(log.try_get_log_entries(..).await.unwrap() == expected);
+        assert!(log.try_get_log_entries(13..=31).await.unwrap() == expected[13..=31]);
+        assert!(log.limited_get_log_entries(30, 34).await.unwrap() == expected[30..31]);
+    }
+
+    let mut log = open(None);
+    log.evict(33, 0);
+    log.purge(expected[20].log_id).await.unwrap();
+    assert!(log.try_get_log_entries(..).await.unwrap() == expected[21..]);
+    assert_eq!(log.last_index(), 33);
+    for file in std::fs::read_dir(dir.path()).unwrap() {
+        std::fs::write(file.unwrap().path(), vec![0; 20 << 20]).unwrap();
+    }
+    assert!(log.try_get_log_entries(21..22).await.unwrap_err().to_string().contains("log is damaged"));
+}

@@ -153,6 +153,29 @@ async fn a_lagging_member_gets_a_snapshot_and_its_watches_continue() {
 
 /// The member may have acknowledged entries that it no longer has, so it is not repopulated automatically. It must not
 /// bring down other members.
+/// The leader caches 8 MiB of its log, and takes no snapshot while the log is smaller than the data.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_member_catches_up_from_the_leaders_log_files() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let leader = cluster.leader().await;
+    let (lagging, client) = ((leader + 1) % 3, cluster.client(leader));
+    let put_megabytes = async |prefix: &str, count: usize| {
+        for i in 0..count {
+            client.put(&format!("{prefix}/{i}"), vec![b'x'; 1 << 20]).await.unwrap();
+        }
+    };
+    put_megabytes("before", 5).await;
+    poll::holds("the leader takes a snapshot", || cluster.snapshots(leader) == 1).await.unwrap();
+    assert_same_data(&cluster, &[0, 1, 2]).await;
+    cluster.kill(lagging);
+    put_megabytes("missed", 12).await;
+    // Entries are evicted once a second.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    cluster.restart(&[lagging]).await;
+    assert_same_data(&cluster, &[0, 1, 2]).await;
+    assert!(!cluster.log(lagging).contains("installed a snapshot"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_member_does_not_crash_the_leader() {
     let mut cluster = Cluster::start(3, &[]).await;

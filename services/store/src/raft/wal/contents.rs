@@ -6,7 +6,7 @@ use openraft::LogIdOptionExt as _;
 use trireme_proto::raft::v1 as pb;
 
 use super::super::snapshot_store::Damaged;
-use super::super::types::{Entry, LogId, Vote, entry_from_proto, log_id_from_proto, vote_from_proto};
+use super::super::types::{Entry, LogId, Vote, entry_from_proto, entry_size, log_id_from_proto, vote_from_proto};
 use crate::error::{Error, Result};
 
 /// The log's contents in memory.
@@ -15,6 +15,8 @@ pub(in crate::raft) struct Contents {
     pub(in crate::raft) vote: Option<Vote>,
     pub(in crate::raft) committed: Option<LogId>,
     pub(in crate::raft) purged: Option<LogId>,
+    /// The IDs and sizes of the entries that are only on disk. They come before `entries`.
+    pub(in crate::raft) evicted: VecDeque<(LogId, usize)>,
     pub(in crate::raft) entries: VecDeque<Entry>,
     /// Whether to also load purged entries that are still on disk.
     pub(super) with_purged: bool,
@@ -22,16 +24,23 @@ pub(in crate::raft) struct Contents {
 
 impl Contents {
     pub(in crate::raft) fn last(&self) -> Option<LogId> {
-        self.entries.back().map(|e| e.log_id).or(self.purged)
+        self.sizes().next_back().map(|(id, _)| id).or(self.purged)
+    }
+
+    /// The ID and the size of each entry, whether it is evicted or not.
+    pub(in crate::raft) fn sizes(&self) -> impl DoubleEndedIterator<Item = (LogId, usize)> {
+        self.evicted.iter().copied().chain(self.entries.iter().map(|entry| (entry.log_id, entry_size(entry))))
     }
 
     pub(in crate::raft) fn truncate(&mut self, from: u64) {
+        while self.evicted.pop_back_if(|(id, _)| id.index >= from).is_some() {}
         while self.entries.back().is_some_and(|e| e.log_id.index >= from) {
             self.entries.pop_back();
         }
     }
 
     pub(in crate::raft) fn purge(&mut self, upto: LogId) {
+        while self.evicted.pop_front_if(|(id, _)| id.index <= upto.index).is_some() {}
         while self.entries.front().is_some_and(|e| e.log_id.index <= upto.index) {
             self.entries.pop_front();
         }

@@ -9,6 +9,7 @@ use trireme_proto::raft::v1 as pb;
 use super::super::frame::{FILE_HEAD, decode_frame, encode_frame, file_head, is_cut_off, without_padding};
 use super::super::types::LogId;
 use super::contents::Contents;
+use super::locations::Locations;
 use crate::data_dir::create_own;
 use crate::error::{Error, Result};
 
@@ -62,13 +63,14 @@ fn has_sound(bytes: &[u8], from: usize) -> bool {
     (from..bytes.len()).any(|at| decode_frame(&bytes[at..]).is_some())
 }
 
-/// Reads a file into `contents`. Padding, a torn write or an orphaned purge at the end of the last file is removed.
+/// Reads a file into `contents` and `locations`. Padding, a torn write or an orphaned purge at the end of the last file is removed.
 pub(super) fn read_file(
     path: &Path,
     number: u64,
     is_last: bool,
     snapshot: Option<LogId>,
     contents: &mut Contents,
+    locations: &Locations,
 ) -> Result<()> {
     let bytes = std::fs::read(path)?;
     if bytes.get(..FILE_HEAD) != Some(&file_head(number)[..]) {
@@ -88,6 +90,7 @@ pub(super) fn read_file(
             tracing::warn!(file = %path.display(), "rolled back an interrupted snapshot install");
             return truncate(path, at);
         }
+        locations.record(&frame, number, at as u64, length);
         contents.apply(frame).map_err(|e| Error::data(path, format!("at byte {at}: {e}")))?;
         at += length;
     }

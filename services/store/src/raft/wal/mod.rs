@@ -8,6 +8,7 @@
 //! The last file may end in zeros. Frames overwrite them, so that most syncs need not update the file's size and extents.
 mod contents;
 mod files;
+mod locations;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use trireme_proto::raft::v1 as pb;
 
 pub(super) use contents::Contents;
 use files::{create_file, file_numbers, is_initialized, path_of, read_file};
+pub(super) use locations::Locations;
 
 use super::frame::encode_frame;
 use super::snapshot_store::Damaged;
@@ -53,6 +55,7 @@ pub(super) struct Wal {
     vote: Option<pb::Vote>,
     committed: Option<pb::LogId>,
     purged: Option<pb::LogId>,
+    locations: Locations,
 }
 
 impl Wal {
@@ -76,10 +79,10 @@ impl Wal {
             let reason = format!("the log is missing, but there is a snapshot up to entry {index}");
             return Err(Error::data(dir, reason));
         }
-        let mut old = VecDeque::new();
+        let (mut old, locations) = (VecDeque::new(), Locations::new(dir));
         for (i, number) in numbers.iter().enumerate() {
             let path = path_of(dir, *number);
-            read_file(&path, *number, i + 1 == numbers.len(), snapshot, &mut contents)?;
+            read_file(&path, *number, i + 1 == numbers.len(), snapshot, &mut contents, &locations)?;
             old.push_back(OldFile { path, last_index: contents.last().map_or(0, |id| id.index) });
         }
         let purged_on_disk = contents.purged;
@@ -126,8 +129,13 @@ impl Wal {
             }
         };
         let dir = dir.into();
-        let wal = Self { dir, file, number, size, length: size, last_index, old, vote, committed, purged };
+        let wal = Self { dir, file, number, size, length: size, last_index, old, vote, committed, purged, locations };
         Ok((wal, contents))
+    }
+
+    /// A handle that follows later writes.
+    pub(super) fn locations(&self) -> Locations {
+        self.locations.clone()
     }
 
     /// Appends a frame and makes it durable.
@@ -136,13 +144,15 @@ impl Wal {
             self.next_file()?;
         }
         let mut bytes = encode_frame(frame)?;
-        let end = self.size + bytes.len() as u64;
+        let frame_length = bytes.len();
+        let end = self.size + frame_length as u64;
         if end > self.length && bytes.len() <= MAX_PADDED_FRAME {
             // Frames cover all padding by the time the file is rotated.
             bytes.resize(bytes.len() + PADDING.min(FILE_SIZE.saturating_sub(end)) as usize, 0);
         }
         self.file.write_all_at(&bytes, self.size)?;
         self.file.sync_data()?;
+        self.locations.record(frame, self.number, self.size, frame_length);
         self.length = self.length.max(self.size + bytes.len() as u64);
         self.size = end;
         if let Some(last) = frame.entries.last().and_then(|e| e.log_id.as_ref()) {
