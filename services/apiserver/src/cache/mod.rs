@@ -13,6 +13,7 @@
 //! - after the writer panics, watchers relist, and the cache is not synced until it has been refilled from the store.
 
 mod definitions;
+mod history;
 mod ordered;
 mod pending_writes;
 pub(crate) mod queue;

@@ -6,16 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use trireme_telemetry::Cause;
 
+use super::history::History;
 use super::slices::Slices;
 use super::watchers::{Delivery, Watcher, Watchers};
 use super::{Begin, Event, NODE, Ordered, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, queue};
 use crate::contract::Stored;
 use crate::storage::codec;
-
-/// The maximum number of events in a resource's history.
-const HISTORY: usize = 4096;
-/// The maximum total size of the objects that the history retains.
-const HISTORY_BYTES: usize = 16 << 20;
 
 /// Numbers all snapshots, so that an edition is not reused after a CRD is recreated or the writer restarts.
 static EDITIONS: AtomicU64 = AtomicU64::new(1);
@@ -28,10 +24,7 @@ pub(super) struct Resource {
     unreadable: Arc<Unreadable>,
     last: i64,
     edition: u64,
-    history: VecDeque<Arc<Event>>,
-    history_bytes: usize,
-    /// The oldest revision after which a watch may start.
-    floor: i64,
+    history: History,
     watchers: Watchers,
     changed: bool,
     /// The index by Service, if the objects are EndpointSlices.
@@ -50,9 +43,7 @@ impl Resource {
             unreadable: Arc::default(),
             last: 0,
             edition: 0,
-            history: VecDeque::new(),
-            history_bytes: 0,
-            floor: 0,
+            history: History::default(),
             watchers: Watchers::default(),
             changed: false,
             slices: None,
@@ -94,9 +85,7 @@ impl Resource {
 
     fn expire_history(&mut self, revision: i64) {
         self.last = revision;
-        self.floor = revision;
-        self.history.clear();
-        self.history_bytes = 0;
+        self.history = History::starting_at(revision);
         self.changed = true;
         self.watchers.expire();
     }
@@ -149,13 +138,7 @@ impl Resource {
         self.changed = true;
         self.last = event.revision;
         let event = Arc::new(event);
-        self.history_bytes += event.object.body.len();
-        self.history.push_back(event.clone());
-        while self.history.len() > HISTORY || self.history_bytes > HISTORY_BYTES {
-            let Some(oldest) = self.history.pop_front() else { break };
-            self.history_bytes -= oldest.object.body.len();
-            self.floor = oldest.revision;
-        }
+        self.history.push(event.clone());
         self.watchers.dispatch(&event)
     }
 
@@ -167,13 +150,12 @@ impl Resource {
         head: i64,
     ) -> Result<Subscription, TooOld> {
         let head = head.max(self.last);
-        let mut backlog = VecDeque::new();
+        let (mut backlog, oldest) = (VecDeque::new(), self.history.floor());
         let (snapshot, after) = match begin {
             Begin::Now => (Some(self.snapshot()), head),
-            Begin::After(requested) if requested < self.floor => return Err(TooOld { requested, oldest: self.floor }),
+            Begin::After(requested) if requested < oldest => return Err(TooOld { requested, oldest }),
             Begin::After(requested) => {
-                let first = self.history.partition_point(|event| event.revision <= requested);
-                for event in self.history.range(first..) {
+                for event in self.history.after(requested) {
                     if let Some(change) = selection.change(event) {
                         backlog.push_back((change, event.clone()));
                     }
@@ -186,8 +168,9 @@ impl Resource {
         Ok(Subscription { snapshot, revision: after, backlog, events })
     }
 
-    /// Removes closed watchers.
+    /// Removes closed watchers and old events.
     pub(super) fn sweep(&mut self) {
+        self.history.sweep();
         self.watchers.sweep();
     }
 
@@ -239,6 +222,7 @@ impl Resource {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cache::history::MAX_EVENTS;
     use crate::cache::testing::{slot, stored};
     use crate::cache::{Change, Dispatch};
 
@@ -273,13 +257,14 @@ mod tests {
     fn the_history_is_bounded() {
         let mut resource = Resource::new(slot());
         resource.reset(Vec::new(), Unreadable::new(), 0);
-        let events = i64::try_from(HISTORY).unwrap() + 10;
+        let events = i64::try_from(MAX_EVENTS).unwrap() + 10;
+        let object = stored("/registry/configmaps/a/x", 1);
         for revision in 1..=events {
-            resource.put(stored("/registry/configmaps/a/x", revision));
+            resource.put(codec::at_revision(&object, revision, None));
         }
         assert!(watch(&mut resource, 9).is_err());
         let mut subscription = watch(&mut resource, 10).unwrap();
-        assert_eq!(revisions(&mut subscription).len(), HISTORY);
+        assert_eq!(revisions(&mut subscription).len(), MAX_EVENTS);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::shard::{self, Identity};
 use trireme_machinery::{fields, labels};
 
-use super::Event;
+use super::{Event, NODE};
 use crate::contract::Stored;
 
 /// A selection of one kind's objects.
@@ -86,10 +86,11 @@ impl Selection {
             return true;
         }
         match &self.converted {
+            // Each kubelet that resumes its watch checks the whole history, and nearly all Pods are on other nodes.
+            None if self.requires(NODE).is_some_and(|node| object.field(NODE) != node) => false,
             None => {
                 let own = [("metadata.name", &*object.name), ("metadata.namespace", &*object.namespace)];
-                let rest = object.fields.iter().map(|(name, value)| (&**name, &**value));
-                self.fields.matches(&own.into_iter().chain(rest).collect::<Vec<_>>())
+                self.fields.matches(&own.into_iter().chain(object.fields.iter()).collect::<Vec<_>>())
             }
             Some(kind) => self.fields.matches(&kind.selectable_fields(&kind.hooks.downgrade(object.value()))),
         }

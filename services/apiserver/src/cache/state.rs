@@ -186,7 +186,7 @@ impl State {
         self.resources.values_mut().for_each(Resource::close_watchers);
     }
 
-    /// Removes closed watchers, and pending writes that never committed.
+    /// Removes closed watchers, old events, and pending writes that never committed.
     pub(super) fn sweep(&mut self) {
         self.resources.values_mut().for_each(Resource::sweep);
         self.pending_writes.forget();

@@ -21,7 +21,7 @@ const FEED_CAPACITY: usize = 1024;
 const MAX_BATCH: usize = 256;
 /// The maximum number of watches that are being started.
 const MAILBOX_CAPACITY: usize = 256;
-/// How often closed watchers of idle resources, and pending writes that never committed, are removed.
+/// How often closed watchers of idle resources, old events, and pending writes that never committed, are removed.
 const SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Yields the channel on which the writer expects the store's contents: once at startup, and again after each restart.

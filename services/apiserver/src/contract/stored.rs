@@ -12,6 +12,8 @@ use trireme_machinery::codec::deep;
 use trireme_machinery::labels;
 use trireme_telemetry::Cause;
 
+use super::Pairs;
+
 /// The `apiVersion` and `kind` of the objects stored under one prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TypeMeta {
@@ -30,9 +32,6 @@ pub(crate) struct Summary {
     /// Its annotations.
     pub(crate) annotations: Option<BTreeMap<String, String>>,
 }
-
-/// Names and their values. The copies of a version at other revisions share them.
-pub(crate) type Pairs = Arc<[(Box<str>, Box<str>)]>;
 
 /// A version of an object. Immutable and shared.
 #[derive(Debug, Clone)]
@@ -91,7 +90,7 @@ impl Stored {
 
     /// The value of one of its kind's selectable fields.
     pub(crate) fn field(&self, name: &str) -> &str {
-        self.fields.iter().find_map(|(known, value)| (**known == *name).then_some(&**value)).unwrap_or_default()
+        self.fields.iter().find_map(|(known, value)| (known == name).then_some(value)).unwrap_or_default()
     }
 
     /// The whole object as JSON, with `kind` and `apiVersion` in front.
@@ -134,8 +133,7 @@ impl Stored {
 
     /// The value of a label.
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
-        let at = self.labels.binary_search_by(|(k, _)| (**k).cmp(key)).ok()?;
-        Some(&self.labels[at].1)
+        self.labels.search(key)
     }
 }
 

@@ -148,7 +148,7 @@ impl Codec {
     fn fields(&self, object: &Value) -> Pairs {
         let hooks = &self.kind.hooks;
         let names = hooks.selectable_field_names().into_iter();
-        names.map(|name| (name.into(), hooks.selectable_field(object, name).into())).collect()
+        names.map(|name| (name, hooks.selectable_field(object, name))).collect()
     }
 
     fn assemble(
@@ -326,7 +326,7 @@ mod tests {
             }
             let stored = Codec::new(kind.clone()).read("/k", &value(&object), 1, None).unwrap();
             let reported: Vec<(String, String)> =
-                stored.fields.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+                stored.fields.iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
             let names = kind.hooks.selectable_field_names().into_iter();
             let whole: Vec<_> =
                 names.map(|name| (name.to_owned(), kind.hooks.selectable_field(&object, name))).collect();

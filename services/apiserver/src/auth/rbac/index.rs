@@ -262,7 +262,7 @@ impl Role {
         let selectors = value.pointer("/aggregationRule/clusterRoleSelectors").and_then(Value::as_array);
         Self {
             rules: value.get("rules").and_then(|rules| Vec::deserialize(rules).ok()).unwrap_or_default(),
-            labels: stored.labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            labels: stored.labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
             gathers: selectors.into_iter().flatten().filter_map(|s| Selector::from_label_selector(s).ok()).collect(),
             revision: stored.revision,
         }
