@@ -90,8 +90,12 @@ async fn series_events_have_no_last_timestamp(fixture: Fixture) {
         let note = "Successfully assigned default/web to node-1";
         recorder.event(&pod("web"), Some(related.clone()), EventType::Normal, ("Scheduled", "Binding"), note);
     }
-    poll::holds("both are written", || fixture.fake.writes() == 2).await.unwrap();
-    let events = fixture.client.namespaced::<Modern>("default").list(&ListParams::default()).await.unwrap().items;
+    let api = fixture.client.namespaced::<Modern>("default");
+    let with_series = async || {
+        let events = api.list(&ListParams::default()).await.unwrap().items;
+        events.iter().any(|event| event.series.is_some()).then_some(events)
+    };
+    let events = poll::found("the series is written", poll::TIMEOUT, with_series).await.unwrap();
     let [event] = events.as_slice() else { panic!("{events:?}") };
     assert_eq!(event.series.as_ref().map(|series| series.count), Some(2));
     assert_eq!((event.action.as_deref(), event.reason.as_deref()), (Some("Binding"), Some("Scheduled")));

@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::{Event, EventSeries};
@@ -31,14 +33,24 @@ const FINISH: SignedDuration = SignedDuration::from_mins(6);
 const REFRESH: Duration = Duration::from_secs(30 * 60);
 /// The size of the cache.
 const CACHE_SIZE: usize = 4096;
+/// The maximum number of writes in flight. One at a time would fall behind a burst of bindings.
+const MAX_WRITES: usize = 100;
 
 /// Records events of `events.k8s.io`. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct SeriesRecorder {
-    send: mpsc::Sender<(Event, Option<TraceParent>)>,
+    send: mpsc::Sender<Box<Recorded>>,
     clock: Clock,
     controller: Arc<str>,
     instance: Arc<str>,
+}
+
+/// A queued event.
+#[derive(Debug)]
+struct Recorded {
+    event: Event,
+    parent: Option<TraceParent>,
+    may_repeat: bool,
 }
 
 impl SeriesRecorder {
@@ -46,7 +58,7 @@ impl SeriesRecorder {
     #[must_use]
     pub fn new(client: &Client, controller: &str, instance: &str, clock: &Clock, tasks: &Tasks) -> Self {
         let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
-        let writer = Writer { client: client.clone(), clock: clock.clone(), recent: RecentSeries::default() };
+        let writer = Writer { client: client.clone(), clock: clock.clone() };
         tasks.spawn("events", writer.run(receive));
         Self { send, clock: clock.clone(), controller: controller.into(), instance: instance.into() }
     }
@@ -57,11 +69,26 @@ impl SeriesRecorder {
         object: &K,
         related: Option<ObjectReference>,
         kind: EventType,
-        (reason, action): (&str, &str),
+        reason_and_action: (&str, &str),
         note: impl Into<String>,
     ) {
+        self.record(Event { related, ..self.build(object, kind, reason_and_action, note.into()) }, true);
+    }
+
+    /// Like [`Self::event`], for an event that an object gets only once. It is not cached to detect repetitions.
+    pub fn unique_event<K: Known>(&self, object: &K, kind: EventType, reason_and_action: (&str, &str), note: String) {
+        self.record(self.build(object, kind, reason_and_action, note), false);
+    }
+
+    fn record(&self, event: Event, may_repeat: bool) {
+        if self.send.try_send(Box::new(Recorded { event, parent: trireme_telemetry::current(), may_repeat })).is_err() {
+            dropped();
+        }
+    }
+
+    fn build<K: Known>(&self, object: &K, kind: EventType, (reason, action): (&str, &str), note: String) -> Event {
         let (regarding, now) = (reference(object), self.clock.now());
-        let event = Event {
+        Event {
             metadata: ObjectMeta {
                 name: Some(name::of(regarding.name.as_deref().unwrap_or_default(), name::unique_nanos(now))),
                 namespace: Some(namespace_of(&regarding)),
@@ -73,13 +100,9 @@ impl SeriesRecorder {
             action: Some(action.to_owned()),
             reason: Some(reason.to_owned()),
             regarding: Some(regarding),
-            related,
-            note: Some(note.into()),
+            note: Some(note),
             type_: Some(kind.as_str().to_owned()),
             ..Event::default()
-        };
-        if self.send.try_send((event, trireme_telemetry::current())).is_err() {
-            dropped();
         }
     }
 }
@@ -95,8 +118,9 @@ impl RecentSeries {
         if self.0.len() > CACHE_SIZE {
             self.0.clear();
         }
-        let Some(known) = self.0.get_mut(&series_key(&event)) else {
-            self.0.insert(series_key(&event), event.clone());
+        let key = series_key(&event);
+        let Some(known) = self.0.get_mut(&key) else {
+            self.0.insert(key, event.clone());
             return Some(event);
         };
         let counted = known.series.as_ref().map(|series| series.count);
@@ -128,43 +152,43 @@ fn series_key(event: &Event) -> String {
 struct Writer {
     client: Client,
     clock: Clock,
-    recent: RecentSeries,
 }
 
 impl Writer {
-    async fn run(mut self, mut messages: mpsc::Receiver<(Event, Option<TraceParent>)>) {
+    async fn run(self, mut queue: mpsc::Receiver<Box<Recorded>>) {
         let start = tokio::time::Instant::now();
         let mut finish = tokio::time::interval_at(start + FINISH.unsigned_abs(), FINISH.unsigned_abs());
         let mut refresh = tokio::time::interval_at(start + REFRESH, REFRESH);
+        let (mut recent, mut writes) = (RecentSeries::default(), FuturesUnordered::new());
+        // The series that wait for a slot.
+        let mut due = Vec::new();
         loop {
+            let has_slot = writes.len() < MAX_WRITES;
+            if has_slot && let Some(event) = due.pop() {
+                writes.push(self.write(event).instrument(tracing::Span::none()));
+                continue;
+            }
             tokio::select! {
-                message = messages.recv() => {
-                    let Some((mut event, parent)) = message else { return };
+                recorded = queue.recv(), if has_slot => {
+                    let Some(Recorded { mut event, parent, may_repeat }) = recorded.map(|boxed| *boxed) else { break };
                     event.metadata.annotations = Some(annotations(&self.client, parent)).filter(|all| !all.is_empty());
-                    if let Some(event) = self.recent.observe(event, self.clock.now()) {
-                        self.write(&event).instrument(span_of(parent)).await;
-                    }
+                    let event = if may_repeat { recent.observe(event, self.clock.now()) } else { Some(event) };
+                    writes.extend(event.map(|event| self.write(event).instrument(span_of(parent))));
                 }
-                _ = finish.tick() => {
-                    for event in self.recent.finish(self.clock.now()) {
-                        self.write(&event).await;
-                    }
-                }
-                _ = refresh.tick() => {
-                    for event in self.recent.series() {
-                        self.write(&event).await;
-                    }
-                }
+                Some(()) = writes.next() => {}
+                _ = finish.tick() => due.extend(recent.finish(self.clock.now())),
+                _ = refresh.tick() => due.extend(recent.series()),
             }
         }
+        writes.collect::<()>().await;
     }
 
-    async fn write(&self, event: &Event) {
+    async fn write(&self, event: Event) {
         let (mut retries, reason) = (Retries::begin(), event.reason.as_deref().unwrap_or_default());
         loop {
-            match retries.limit(self.try_write(event)).await {
+            match retries.limit(self.try_write(&event)).await {
                 Ok(_) => return,
-                Err(error) if error.is_outcome_unknown() => {
+                Err(error) if should_retry(&error, &event) => {
                     if !retries.wait_for_retry(&error, reason).await {
                         return;
                     }
@@ -191,8 +215,15 @@ impl Writer {
     }
 }
 
+fn should_retry(error: &Error, event: &Event) -> bool {
+    // The first event of a series can be created between the series' patch and its create.
+    error.is_outcome_unknown() || error.is_too_many_requests() || error.is_already_exists() && event.series.is_some()
+}
+
 #[cfg(test)]
 mod tests {
+    use trireme_machinery::status::Status;
+
     use super::*;
 
     fn at(second: i64) -> Timestamp {
@@ -218,6 +249,20 @@ mod tests {
         assert_eq!(recent.observe(event("x", "a"), at(2)), None, "only counted");
         assert!(recent.observe(event("x", "b"), at(2)).is_some(), "another object");
         assert_eq!(recent.series().len(), 1);
+    }
+
+    #[test]
+    fn a_series_is_retried_if_its_first_event_was_created_meanwhile() {
+        let error = |code: u16, reason: &str| {
+            let status: Status = serde_json::from_value(json!({"code": code, "reason": reason})).unwrap();
+            Error::from(status)
+        };
+        let series = Some(EventSeries { count: 2, last_observed_time: MicroTime(at(1)) });
+        let (first, second) = (event("x", "a"), Event { series, ..event("x", "a") });
+        assert!(should_retry(&error(409, "AlreadyExists"), &second));
+        assert!(!should_retry(&error(409, "AlreadyExists"), &first));
+        assert!(should_retry(&error(429, "TooManyRequests"), &first));
+        assert!(!should_retry(&error(403, "Forbidden"), &second));
     }
 
     #[test]

@@ -1,18 +1,16 @@
 //! Writes the binding of a Pod, and retries until the outcome is known.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use tracing::Instrument as _;
 use trireme_client::backoff::Backoff;
-use trireme_client::{Client, Error, Fence, ShardLease, context};
+use trireme_client::{Client, Error, EventType, Fence, SeriesRecorder, ShardLease, context};
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::NODE;
 
 use super::SharedPod;
-use super::scheduled_events::ScheduledEvents;
 
 pub(super) const LEASE_LOST: &str = "the scheduler lost its lease";
 
@@ -22,7 +20,7 @@ pub(super) struct Binder {
     /// The lease under which the node was chosen. It is never refreshed: under a later lease, the node's resources may
     /// belong to another Pod.
     pub(super) fence: Fence,
-    pub(super) events: Arc<ScheduledEvents>,
+    pub(super) events: SeriesRecorder,
 }
 
 /// Why a pod was not bound.
@@ -39,7 +37,8 @@ impl Binder {
         let bound = self.write(pod, node).instrument(span.clone()).await;
         match &bound {
             Ok(()) => {
-                self.events.record(pod, node);
+                let note = format!("Successfully assigned {}/{} to {node}", pod.namespace(), pod.name());
+                self.events.unique_event(pod.pod.as_ref(), EventType::Normal, ("Scheduled", "Binding"), note);
                 tracing::info!(pod = %pod.key(), node, "bound pod to node");
             }
             Err(failure) => span.fail(failure.reason.clone()),

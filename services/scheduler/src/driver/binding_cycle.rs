@@ -110,7 +110,7 @@ impl Scheduler {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
         let (client, lease) = (self.deps.client.clone(), self.deps.lease.clone());
-        let binder = Binder { client, lease, fence, events: self.scheduled_events.clone() };
+        let binder = Binder { client, lease, fence, events: self.recorder.clone() };
         let (pod, node, span) = (placement.waiting.pod.clone(), placement.node.clone(), placement.span.clone());
         self.write_in_slot(async move { Report::Bound(placement, binder.bind(&pod, &node).instrument(span).await) });
     }

@@ -13,7 +13,6 @@ mod informers;
 mod inputs;
 mod replicas;
 mod report;
-mod scheduled_events;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -40,7 +39,6 @@ use crate::queue::Queue;
 use binding_cycle::Placement;
 use informers::Informers;
 use inputs::{Input, Inputs, Report};
-use scheduled_events::ScheduledEvents;
 
 /// The maximum number of bindings in flight, and the capacity of the channel for their results.
 const MAX_BINDINGS: usize = 100;
@@ -63,7 +61,6 @@ pub(crate) struct Scheduler {
     deps: Dependencies,
     informers: Informers,
     recorder: SeriesRecorder,
-    scheduled_events: Arc<ScheduledEvents>,
     profile: Profile,
     ties: Box<dyn TieBreak>,
     cache: Cache,
@@ -125,7 +122,6 @@ impl Scheduler {
         let informers = Informers::start(&deps.client, &deps.tasks);
         let instance = format!("{}-{}", deps.scheduler_name, deps.host_name);
         let recorder = SeriesRecorder::new(&deps.client, &deps.scheduler_name, &instance, &deps.clock, &deps.tasks);
-        let scheduled_events = Arc::new(ScheduledEvents::new(deps.clone(), instance, recorder.clone()));
         let (runtime, writes) = (Handle::current(), TaskTracker::new());
         // A closed tracker still accepts tasks, and can be waited for whenever it is empty.
         writes.close();
@@ -135,7 +131,6 @@ impl Scheduler {
                 deps: deps.clone(),
                 informers: informers.clone(),
                 recorder: recorder.clone(),
-                scheduled_events: scheduled_events.clone(),
                 profile: Profile::default(),
                 ties: Box::new(AtRandom),
                 cache: Cache::default(),
