@@ -106,9 +106,12 @@ impl<K: Kept> Reflector<K> {
 
     async fn fetch(&self, request: &Request, shards: &[ShardEpoch]) -> Result<Listing<K>, Error> {
         let listed = self.client.list(request).await?;
-        let raw =
-            listed.items.into_iter().map(|item| RawObject { object: item.object, revision: 0, cause: item.cause });
-        let objects = raw.map(|raw| self.decode(&raw)).collect();
+        let mut objects = Vec::with_capacity(listed.items.len());
+        for item in listed.items {
+            objects.push(self.decode(&RawObject { object: item.object, revision: 0, cause: item.cause }));
+            // A large list takes seconds, and lease renewals run on the same threads.
+            tokio::task::coop::consume_budget().await;
+        }
         Ok(Listing { shards: shards.to_vec(), revision: listed.revision, objects })
     }
 

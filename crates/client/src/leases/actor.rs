@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, WrapFuture as _};
 use tokio::runtime::Handle;
-use trireme_service::actor::{self, Address, Limits};
+use trireme_service::actor::{self, Address};
 
 use super::protocol::{Protocol, Shared, Trigger};
 use crate::context::untraced;
@@ -32,7 +32,7 @@ impl LeaseActor {
             let protocol = create(shared.clone(), started.swap(true, Ordering::Relaxed));
             Self { protocol: Some(protocol), shared: shared.clone(), runtime: runtime.clone() }
         };
-        actor::spawn(format!("lease {group}"), factory, Limits::default())
+        actor::spawn_heartbeat(format!("lease {group}"), factory)
     }
 
     fn step_finished(&mut self, protocol: Box<dyn Protocol>, context: &mut Context<Self>) {

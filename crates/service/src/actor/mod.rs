@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::inputs::{Timer, poll_inputs};
 use self::supervisor::{State, Supervisor};
+use self::threads::Pool;
 
 /// How long an actor may take to exit after a panic.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -75,7 +76,17 @@ where
     F: Fn() -> A + Send + 'static,
 {
     let name = name.into();
-    supervise(name.clone(), name, factory, limits)
+    supervise(Pool::Shared, name.clone(), name, factory, limits)
+}
+
+/// Starts an actor that renews a lease. Such actors have a thread to themselves, so that a slow handler of another, such
+/// as an informer that applies a large list, cannot make the lease expire.
+pub fn spawn_heartbeat<A, F>(name: String, factory: F) -> Address<A>
+where
+    A: Actor<Context = Context<A>>,
+    F: Fn() -> A + Send + 'static,
+{
+    supervise(Pool::Heartbeats, name.clone(), name, factory, Limits::default())
 }
 
 /// Starts one of many actors of a kind, such as a Pod's worker. Only `kind` labels the mailbox metrics, so that their
@@ -85,10 +96,10 @@ where
     A: Actor<Context = Context<A>>,
     F: Fn() -> A + Send + 'static,
 {
-    supervise(kind.to_owned(), format!("{kind} {instance}"), factory, limits)
+    supervise(Pool::Shared, kind.to_owned(), format!("{kind} {instance}"), factory, limits)
 }
 
-fn supervise<A, F>(kind: String, name: String, factory: F, limits: Limits) -> Address<A>
+fn supervise<A, F>(pool: Pool, kind: String, name: String, factory: F, limits: Limits) -> Address<A>
 where
     A: Actor<Context = Context<A>>,
     F: Fn() -> A + Send + 'static,
@@ -96,7 +107,7 @@ where
     let (state, receiver) = watch::channel(State::Restarting);
     let stop = CancellationToken::new();
     let supervisor = Supervisor { kind, name, factory, max_backoff: limits.longest_pause, state, stop: stop.clone() };
-    threads::spawn(move || supervisor.run());
+    threads::spawn(pool, move || supervisor.run());
     let slots = Semaphore::new(limits.mailbox.clamp(1, Semaphore::MAX_PERMITS));
     Address { state: receiver, stop, slots: Arc::new(slots) }
 }

@@ -1,4 +1,5 @@
-//! The threads that actors run on: one for each core, started on first use and assigned round-robin.
+//! The threads that actors run on: one for each core, assigned round-robin, and one for heartbeats. Each is started on
+//! first use.
 
 use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,19 +15,34 @@ static THREADS: LazyLock<Vec<OnceLock<mpsc::UnboundedSender<Job>>>> = LazyLock::
     (0..cores).map(|_| OnceLock::new()).collect()
 });
 
-/// Creates a future on the next thread and runs it there, so that it need not be `Send`.
-pub(super) fn spawn<F: Future<Output = ()> + 'static>(create: impl FnOnce() -> F + Send + 'static) {
+static HEARTBEAT_THREAD: OnceLock<mpsc::UnboundedSender<Job>> = OnceLock::new();
+
+/// The threads on which an actor may run.
+#[derive(Clone, Copy)]
+pub(super) enum Pool {
+    Shared,
+    Heartbeats,
+}
+
+/// Creates a future on the pool's next thread and runs it there, so that it need not be `Send`.
+pub(super) fn spawn<F: Future<Output = ()> + 'static>(pool: Pool, create: impl FnOnce() -> F + Send + 'static) {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
-    let index = NEXT.fetch_add(1, Ordering::Relaxed) % THREADS.len();
+    let thread = match pool {
+        Pool::Shared => {
+            let index = NEXT.fetch_add(1, Ordering::Relaxed) % THREADS.len();
+            THREADS[index].get_or_init(|| start(format!("actors-{index}")))
+        }
+        Pool::Heartbeats => HEARTBEAT_THREAD.get_or_init(|| start("heartbeats".to_owned())),
+    };
     // This fails only if the thread could not start. That was logged, and the actor's address reports it as stopped.
-    let _ = THREADS[index].get_or_init(|| start(index)).send(Box::new(move || {
+    let _ = thread.send(Box::new(move || {
         tokio::task::spawn_local(create());
     }));
 }
 
-fn start(index: usize) -> mpsc::UnboundedSender<Job> {
+fn start(name: String) -> mpsc::UnboundedSender<Job> {
     let (sender, jobs) = mpsc::unbounded_channel();
-    let thread = std::thread::Builder::new().name(format!("actors-{index}")).stack_size(crate::stack::SIZE);
+    let thread = std::thread::Builder::new().name(name).stack_size(crate::stack::SIZE);
     if let Err(error) = thread.spawn(move || run(jobs)) {
         tracing::error!(%error, "failed to spawn an actor thread");
     }

@@ -216,3 +216,22 @@ async fn messages_carry_the_trace_context_and_are_measured() {
         .await
         .unwrap();
 }
+
+#[tokio::test]
+async fn a_heartbeat_shares_no_thread_with_other_actors() {
+    struct Idle;
+    impl Actor for Idle {
+        type Context = Context<Self>;
+    }
+    let (sender, mut threads) = tokio::sync::mpsc::unbounded_channel();
+    let factory = move || {
+        sender.send(std::thread::current().id()).unwrap();
+        Idle
+    };
+    let _heartbeat = actor::spawn_heartbeat("heartbeat".to_owned(), factory.clone());
+    let heartbeat_thread = timeout(TIMEOUT, threads.recv()).await.unwrap();
+    for _ in 0..=std::thread::available_parallelism().unwrap().get() {
+        let _other = actor::spawn("other", factory.clone(), Limits::default());
+        assert_ne!(timeout(TIMEOUT, threads.recv()).await.unwrap(), heartbeat_thread);
+    }
+}
