@@ -29,8 +29,9 @@ use trireme_client::{
     ShardLease, Store, Tasks, storage,
 };
 
-use crate::common::{owner, pods};
+use crate::common::{label_index, owner, pods};
 use crate::informers::Informers;
+use crate::interner::Interner;
 use crate::leases::Leases;
 use crate::slim::Pod;
 use crate::{Config, bootstrap, token_secrets, volumes};
@@ -240,8 +241,10 @@ impl Cluster {
         let node = |pod: &Pod| pod.spec.as_ref().and_then(|s| s.node_name.clone()).into_iter().collect();
         let claims = |pod: &Pod| pods::claims(pod).map(|claim| claim.key.to_string()).collect();
         let start = || {
-            let pods = self.sharded().index(POD_CONTROLLER, by_controller).index(POD_NODE, node);
-            pods.index(POD_CLAIM, claims).start(&self.tasks)
+            let interner = Interner::default();
+            let pods = self.sharded().transform(move |pod| interner.intern(pod));
+            let pods = pods.index(POD_CONTROLLER, by_controller).index(POD_NODE, node);
+            pods.index(POD_CLAIM, claims).index(label_index::NAME, label_index::values).start(&self.tasks)
         };
         self.informers.shared(start)
     }

@@ -30,6 +30,7 @@ mod endpointslice;
 mod entry;
 mod garbage;
 mod informers;
+mod interner;
 mod job;
 mod leases;
 mod namespace;

@@ -4,6 +4,7 @@
 //! match the API's. A cached Pod is incomplete: patch it, and never send it in an update.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -27,7 +28,7 @@ pub(crate) struct PodSpec {
     pub(crate) active_deadline_seconds: Option<i64>,
     pub(crate) affinity: Option<Box<v1::Affinity>>,
     #[serde(default)]
-    pub(crate) containers: Box<[Container]>,
+    pub(crate) containers: Arc<[Container]>,
     pub(crate) hostname: Option<String>,
     pub(crate) init_containers: List<Container>,
     pub(crate) node_name: Option<String>,
@@ -36,11 +37,11 @@ pub(crate) struct PodSpec {
     pub(crate) resources: Option<v1::ResourceRequirements>,
     pub(crate) subdomain: Option<String>,
     pub(crate) termination_grace_period_seconds: Option<i64>,
-    pub(crate) tolerations: List<v1::Toleration>,
+    pub(crate) tolerations: Option<Arc<[v1::Toleration]>>,
     pub(crate) volumes: List<Volume>,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Container {
     pub(crate) name: String,

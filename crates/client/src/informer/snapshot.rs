@@ -77,6 +77,11 @@ impl<K> Snapshot<K> {
         keys.into_iter().flatten().filter_map(|key| self.objects.get(key))
     }
 
+    pub(super) fn count_by_index(&self, name: &'static str, value: &str) -> usize {
+        let slot: IndexValue = (name, value.to_owned());
+        self.index.get(&slot).map_or(0, OrdSet::len)
+    }
+
     /// Inserts an object, and returns the one that it replaces.
     pub(super) fn insert(
         &mut self,

@@ -113,4 +113,10 @@ impl<K> Store<K> {
     pub fn by_index(&self, name: &'static str, value: &str) -> Vec<Arc<K>> {
         self.current.load().by_index(name, value).map(|entry| entry.object.clone()).collect()
     }
+
+    /// The number of objects that [`Self::by_index`] would return, without visiting them.
+    #[must_use]
+    pub fn count_by_index(&self, name: &'static str, value: &str) -> usize {
+        self.current.load().count_by_index(name, value)
+    }
 }

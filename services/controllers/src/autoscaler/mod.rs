@@ -37,6 +37,7 @@ use self::status::Condition;
 use self::target::Target;
 use crate::cluster::Cluster;
 use crate::common::conditions::count;
+use crate::common::label_index;
 use crate::slim::Pod;
 
 struct Autoscalers {
@@ -198,8 +199,7 @@ impl Evaluation<'_> {
             ));
             return Ok(None);
         };
-        let mut pods = self.shared.pods.in_namespace(&key.namespace);
-        pods.retain(|pod| selector.matches(&pod.metadata.labels));
+        let pods = label_index::select(&self.shared.pods, &key.namespace, selector);
 
         let neighbors = self.shared.memory.send(Neighbors(key.clone())).await.map_err(ReconcileError::other)?;
         let rival = neighbors.into_iter().find(|(other, selector)| {

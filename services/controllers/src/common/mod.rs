@@ -6,6 +6,7 @@ pub(crate) mod conditions;
 pub(crate) mod effects;
 pub(crate) mod hash;
 pub(crate) mod history;
+pub(crate) mod label_index;
 pub(crate) mod names;
 pub(crate) mod owner;
 pub(crate) mod placement;

@@ -14,7 +14,7 @@ use trireme_client::{
 use trireme_machinery::labels::Selector;
 
 use crate::cluster::Cluster;
-use crate::common::{owner, selector};
+use crate::common::{label_index, owner, selector};
 use crate::slim::Pod;
 use scales::Scales;
 
@@ -87,8 +87,7 @@ fn pod_selector(budget: &PodDisruptionBudget) -> Selector {
 impl Reconciler for Budgets {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(budget) = self.budgets.get(key) else { return Ok(Action::Done) };
-        let (mut pods, selector) = (self.pods.in_namespace(&key.namespace), pod_selector(&budget));
-        pods.retain(|pod| selector.matches(&pod.metadata.labels));
+        let pods = label_index::select(&self.pods, &key.namespace, &pod_selector(&budget));
         if pods.is_empty() {
             self.events.event(&*budget, EventType::Normal, "NoPods", "No matching pods found");
         }

@@ -10,6 +10,7 @@ use trireme_client::{
 };
 
 use crate::cluster::Cluster;
+use crate::common::label_index;
 use crate::endpointslice::{selector, services_of};
 use crate::slim::Pod;
 
@@ -76,8 +77,7 @@ impl Reconciler for EndpointsOfServices {
             return Ok(Action::Done);
         };
         let Some(selector) = selector(&service) else { return Ok(Action::Done) };
-        let mut pods = self.pods.in_namespace(&key.namespace);
-        pods.retain(|p| selector.matches(&p.metadata.labels));
+        let pods = label_index::select(&self.pods, &key.namespace, &selector);
         let Some(next) = plan::plan(&service, &pods, existing.as_deref()) else { return Ok(Action::Done) };
         let written = match existing {
             Some(_) => api.update(&PostParams::default(), &next).await,

@@ -14,6 +14,7 @@ use trireme_client::{
 use trireme_machinery::labels::Selector;
 
 use crate::cluster::{Cluster, SLICE_SERVICE};
+use crate::common::label_index;
 use crate::slim::Pod;
 use plan::Observed;
 
@@ -114,8 +115,7 @@ impl Reconciler for Slices {
         // The garbage collector deletes the slices of a deleted Service.
         let Some(service) = self.services.get(key).filter(|s| !s.is_deleting()) else { return Ok(Action::Done) };
         let Some(selector) = selector(&service) else { return Ok(Action::Done) };
-        let mut pods = self.pods.in_namespace(&key.namespace);
-        pods.retain(|p| selector.matches(&p.metadata.labels));
+        let pods = label_index::select(&self.pods, &key.namespace, &selector);
         let mut slices = self.slices.by_index(SLICE_SERVICE, &key.to_string());
         slices.retain(|s| !service_of(s).is_empty() && !s.is_deleting());
         let node = |name: &str| self.nodes.find("", name);

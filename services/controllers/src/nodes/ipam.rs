@@ -1,7 +1,8 @@
 //! Allocates a Pod CIDR to each node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
@@ -44,18 +45,19 @@ impl Ranges {
     }
 
     /// The indexes of the node CIDRs that a range of any size overlaps.
-    fn covered(self, cidr: &str) -> Vec<u32> {
-        let Some(taken) = cidr.parse().ok().filter(|taken| self.whole.overlaps(*taken)) else { return Vec::new() };
+    fn covered(self, cidr: &str) -> Option<RangeInclusive<usize>> {
+        let taken = cidr.parse().ok().filter(|taken| self.whole.overlaps(*taken))?;
         let start = u32::from(self.whole.first());
         let index = |address: Ipv4Addr| (u32::from(address) - start) >> (32 - u32::from(self.node_bits));
         let (first, last) = (taken.first().max(self.whole.first()), taken.last().min(self.whole.last()));
-        (index(first)..=index(last)).collect()
+        Some(index(first) as usize..=index(last) as usize)
     }
 
     /// The first unused range.
     pub(crate) fn free<'a>(self, taken: impl IntoIterator<Item = &'a str>) -> Option<String> {
-        let taken: BTreeSet<u32> = taken.into_iter().flat_map(|cidr| self.covered(cidr)).collect();
-        (0..self.count()).find(|index| !taken.contains(index)).map(|index| self.range(index))
+        let mut is_taken = vec![false; self.count() as usize];
+        taken.into_iter().filter_map(|cidr| self.covered(cidr)).for_each(|indexes| is_taken[indexes].fill(true));
+        (0..self.count()).find(|index| !is_taken[*index as usize]).map(|index| self.range(index))
     }
 }
 
@@ -82,8 +84,8 @@ pub(crate) fn controller(cluster: &Cluster, ranges: Ranges) -> (Controller, Arc<
     (controller, Arc::new(reconciler))
 }
 
-fn range_of(node: &Node) -> Option<String> {
-    node.spec.as_ref()?.pod_cidr.clone().filter(|c| !c.is_empty())
+fn range_of(node: &Node) -> Option<&str> {
+    node.spec.as_ref()?.pod_cidr.as_deref().filter(|c| !c.is_empty())
 }
 
 #[async_trait::async_trait]
@@ -123,14 +125,15 @@ impl Ipam {
 /// The range that this node was already given, or else a free one.
 fn choose(ranges: Ranges, nodes: &[Arc<Node>], given: &mut BTreeMap<String, String>, name: &str) -> Option<String> {
     // This worker may have missed the deletion of a node, or another worker's assignment.
-    let without: BTreeSet<String> = nodes.iter().filter(|n| range_of(n).is_none()).map(|n| n.key().name).collect();
-    given.retain(|node, _| without.contains(node));
-    let known: Vec<String> = nodes.iter().filter_map(|n| range_of(n)).collect();
+    let without = nodes.iter().filter(|n| range_of(n).is_none()).filter_map(|n| n.metadata.name.as_deref());
+    let without: HashSet<&str> = without.collect();
+    given.retain(|node, _| without.contains(node.as_str()));
+    let known = || nodes.iter().filter_map(|n| range_of(n));
     // Another worker may have given it to another node while this one was paused.
-    if let Some(range) = given.get(name).filter(|r| !known.contains(r)) {
+    if let Some(range) = given.get(name).filter(|range| !known().any(|taken| taken == *range)) {
         return Some(range.clone());
     }
-    let range = ranges.free(known.iter().chain(given.values()).map(String::as_str))?;
+    let range = ranges.free(known().chain(given.values().map(String::as_str)))?;
     given.insert(name.to_owned(), range.clone());
     Some(range)
 }

@@ -245,7 +245,7 @@ fn amounts(pod: &Pod) -> Vec<Option<&k8s_openapi::api::core::v1::ResourceRequire
     let (spec, status) = (pod.spec.iter(), pod.status.iter());
     let whole = pod.spec.iter().map(|s| s.resources.as_ref());
     let requests =
-        spec.flat_map(|s| s.init_containers.iter().flatten().chain(&s.containers)).map(|c| c.resources.as_ref());
+        spec.flat_map(|s| s.init_containers.iter().flatten().chain(s.containers.iter())).map(|c| c.resources.as_ref());
     let running = status.flat_map(|s| s.init_container_statuses.iter().chain(&s.container_statuses).flatten());
     whole.chain(requests).chain(running.map(|container| container.resources.as_ref())).collect()
 }
