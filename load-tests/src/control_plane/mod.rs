@@ -42,6 +42,9 @@ pub(crate) struct Options {
     /// Measure Trireme alone with 150,000 Pods on 5,000 nodes, and hold each state for 30 s.
     #[arg(long, conflicts_with_all = ["sizes", "sides"])]
     capacity: bool,
+    /// How long to wait after the deletion for memory to be released, in seconds.
+    #[arg(long, default_value_t = 135)]
+    release_wait: u64,
     /// Timeout of each phase, in seconds.
     #[arg(long, default_value_t = 1200)]
     timeout: u64,
@@ -96,7 +99,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
         for &side in sides {
             let cluster = Cluster::start(side, &options.peers).await?;
             println!("{}", report::header(side, size));
-            let phases = run(&cluster, size, pause, Duration::from_secs(options.timeout), &mut machine).await?;
+            let phases = run(&cluster, size, pause, options, &mut machine).await?;
             runs.push(Run { side, size, phases });
         }
     }
@@ -109,27 +112,28 @@ async fn run(
     cluster: &Cluster,
     size: Size,
     pause: Duration,
-    timeout: Duration,
+    options: &Options,
     machine: &mut Machine,
 ) -> anyhow::Result<Vec<(Phase, Usage)>> {
     let (client, latencies) = (&cluster.connect().await?, &Latencies::default());
     workload::create_namespace(client, latency::NAMESPACE).await?;
     workload::create_namespace(client, workload::NAMESPACE).await?;
+    let timeout = Duration::from_secs(options.timeout);
     let mut meter = Meter { cluster, client, latencies, machine, timeout, phases: Vec::new() };
     meter.phase(Phase::Register, nodes::register(client, size.nodes)).await?;
     let phases = async {
-        let idle = || async {
-            sleep(pause).await;
+        let idle = |duration| async move {
+            sleep(duration).await;
             Ok(())
         };
         meter.phase(Phase::Untaint, nodes::wait_until_schedulable(client)).await?;
         workload::warm_up(client).await?;
-        meter.phase(Phase::Empty, idle()).await?;
+        meter.phase(Phase::Empty, idle(pause)).await?;
         meter.phase(Phase::Create, workload::deploy(client, workload::NAMESPACE, size.pods)).await?;
-        meter.phase(Phase::Hold, idle()).await?;
+        meter.phase(Phase::Hold, idle(pause)).await?;
         meter.phase(Phase::Delete, workload::delete_namespace(client, workload::NAMESPACE)).await?;
         cluster.compact(workload::revision(client).await?).await?;
-        meter.phase(Phase::Compacted, idle()).await
+        meter.phase(Phase::Compacted, idle(Duration::from_secs(options.release_wait))).await
     };
     let (heartbeats, probes) = (cluster.connect().await?, cluster.connect().await?);
     tokio::select! {
