@@ -12,6 +12,7 @@ mod log;
 mod machine;
 mod membership;
 mod network;
+mod paced_file;
 mod peer;
 mod proposer;
 mod reads;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use trireme_proto::raft::v1 as pb;
 
+use super::paced_file::PacedFile;
 use super::types::{LogId, SnapshotMeta, TypeConfig, meta_from_proto, meta_to_proto};
 use crate::data_dir::{create_own, make_dir};
 use crate::error::{Error, Result};
@@ -135,8 +136,8 @@ impl SnapshotStore {
         let started = std::time::Instant::now();
         let scratch = self.scratch();
         let file = create_own(&scratch)?;
-        let bytes =
-            write_snapshot(state, meta_to_proto(meta), self.cluster_id, BufWriter::with_capacity(1 << 18, &file))?;
+        let out = BufWriter::with_capacity(1 << 18, PacedFile::new(&file));
+        let bytes = write_snapshot(state, meta_to_proto(meta), self.cluster_id, out)?;
         file.sync_all()?;
         let path = self.keep(&scratch, meta.last_log_id)?;
         metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds").record(started.elapsed().as_secs_f64());
