@@ -2,7 +2,7 @@
 //!
 //! The state is in memory, and is restored at startup from the latest snapshot and the log after it. openraft's apply task
 //! owns it; other tasks see [`View`]s and [`Applied`] revisions.
-use std::io::Seek;
+use std::io::{BufReader, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::REVISION;
 
 use super::execute;
+use super::paced_file::PacedFile;
 use super::snapshot_store::{Damaged, DurableIndex, SnapshotStore};
 use super::types::{Batch, Entry, LogId, Outcomes, Proposal, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::data_dir::create_own;
@@ -188,9 +189,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let last = meta.last_log_id;
         let install = blocking(move || {
             let scratch = store.scratch();
-            let mut file = create_own(&scratch)?;
+            let file = create_own(&scratch)?;
             received.rewind()?;
-            std::io::copy(&mut received, &mut file)?;
+            std::io::copy(&mut BufReader::with_capacity(1 << 18, received), &mut PacedFile::new(&file))?;
             file.sync_all()?;
             let (state, _) = store.load(&scratch).map_err(|e| e.of(&scratch))?;
             store.keep(&scratch, last)?;
