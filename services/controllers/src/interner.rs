@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::common::owner;
 use crate::slim::{Container, Pod};
 
-/// The number of controllers from which the interner starts afresh, so that deleted ones do not accumulate.
+/// The interner is cleared when it has this many controllers, so that deleted ones do not accumulate.
 const CAPACITY: usize = 8192;
 
 /// The parts of each controller's latest Pod, by the controller's UID.

@@ -112,6 +112,8 @@ impl Log {
             cached -= entry_size(&entry);
             contents.evicted.push_back((entry.log_id, entry_size(&entry)));
         }
+        let last = contents.evicted.back().map_or(0, |(id, _)| id.index);
+        metrics::gauge!("trireme_store_log_evicted_index").set(last as f64);
     }
 
     /// Reads the entries in a range, as many as fit into `limit` bytes but at least one.

@@ -168,9 +168,14 @@ async fn a_lagging_member_catches_up_from_the_leaders_log_files() {
     poll::holds("the leader takes a snapshot", || cluster.snapshots(leader) == 1).await.unwrap();
     assert_same_data(&cluster, &[0, 1, 2]).await;
     cluster.kill(lagging);
+    let last_received = client.status().await.unwrap().raft_index;
     put_megabytes("missed", 12).await;
-    // Entries are evicted once a second.
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    let evicted = async || -> Option<f64> {
+        let metrics = cluster.http_get(leader, "/metrics").await;
+        metrics.lines().find_map(|line| line.strip_prefix("trireme_store_log_evicted_index "))?.parse().ok()
+    };
+    let has_evicted = async || evicted().await.filter(|index| *index > last_received as f64);
+    poll::found("the leader evicts an entry that the member missed", TIMEOUT, has_evicted).await.unwrap();
     cluster.restart(&[lagging]).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
     assert!(!cluster.log(lagging).contains("installed a snapshot"));
