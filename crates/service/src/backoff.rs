@@ -1,28 +1,32 @@
-//! Exponential backoff.
+//! Exponential backoff: backon's delays, with the proportional jitter of client-go's `wait.Backoff`.
 
 use std::time::Duration;
+
+use backon::{BackoffBuilder as _, ExponentialBuilder};
+
+/// The delay stops growing after this many failures, even if it has not reached its maximum.
+const MAX_STEPS: u32 = 1000;
 
 /// A delay that grows up to a maximum. By default it doubles, and has up to a quarter of jitter added.
 #[derive(Debug, Clone)]
 pub struct Backoff {
-    first: Duration,
-    longest: Duration,
-    factor: f64,
+    delays: ExponentialBuilder,
     jitter: f64,
-    failures: i32,
+    failures: u32,
 }
 
 impl Backoff {
     /// A backoff without failures.
     #[must_use]
-    pub fn new(first: Duration, longest: Duration) -> Self {
-        Self { first, longest, factor: 2.0, jitter: 0.25, failures: 0 }
+    pub fn new(initial: Duration, max: Duration) -> Self {
+        let delays = ExponentialBuilder::new().with_min_delay(initial.min(max)).with_max_delay(max).without_max_times();
+        Self { delays, jitter: 0.25, failures: 0 }
     }
 
     /// Sets the factor by which the delay grows.
     #[must_use]
-    pub fn with_factor(self, factor: f64) -> Self {
-        Self { factor, ..self }
+    pub fn with_factor(self, factor: f32) -> Self {
+        Self { delays: self.delays.with_factor(factor), ..self }
     }
 
     /// Sets the largest fraction of the delay that is added at random.
@@ -33,9 +37,8 @@ impl Backoff {
 
     /// Records a failure and returns the delay.
     pub fn wait(&mut self) -> Duration {
-        let grown = Duration::try_from_secs_f64(self.first.as_secs_f64() * self.factor.powi(self.failures));
+        let delay = self.delay_after(self.failures);
         self.failures = self.failures.saturating_add(1);
-        let delay = grown.map_or(self.longest, |delay| delay.min(self.longest));
         delay.saturating_add(delay.mul_f64(self.jitter * rand::random::<f64>()))
     }
 
@@ -43,12 +46,22 @@ impl Backoff {
     pub fn reset(&mut self) {
         self.failures = 0;
     }
+
+    fn delay_after(&self, failures: u32) -> Duration {
+        self.delays.build().nth(failures.min(MAX_STEPS) as usize).map_or(Duration::MAX, round_to_millis)
+    }
 }
 
-/// `first` doubled `failures` times, at most `longest`.
+/// `initial` doubled `failures` times, at most `max`.
 #[must_use]
-pub fn exponential(first: Duration, longest: Duration, failures: u32) -> Duration {
-    first.checked_mul(2u32.saturating_pow(failures.min(31))).map_or(longest, |wait| wait.min(longest))
+pub fn exponential(initial: Duration, max: Duration, failures: u32) -> Duration {
+    Backoff::new(initial, max).delay_after(failures)
+}
+
+/// Removes the error of backon's `f32` arithmetic. Timers are no finer than a millisecond.
+fn round_to_millis(delay: Duration) -> Duration {
+    let millis = delay.as_micros().saturating_add(500) / 1000;
+    if millis == 0 { delay } else { u64::try_from(millis).map_or(delay, Duration::from_millis) }
 }
 
 #[cfg(test)]
@@ -56,11 +69,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubles_up_to_the_longest() {
-        let (first, longest) = (Duration::from_millis(5), Duration::from_secs(1000));
-        assert_eq!(exponential(first, longest, 0), first);
-        assert_eq!(exponential(first, longest, 3), Duration::from_millis(40));
-        assert_eq!(exponential(first, longest, 60), longest);
+    fn doubles_up_to_the_maximum() {
+        let (initial, max) = (Duration::from_millis(5), Duration::from_secs(1000));
+        for failures in 0..18 {
+            assert_eq!(exponential(initial, max, failures), initial * (1 << failures));
+        }
+        assert_eq!([18, 60, u32::MAX].map(|failures| exponential(initial, max, failures)), [max; 3]);
+        assert_eq!(exponential(max, initial, 0), initial, "the maximum limits the first delay too");
+    }
+
+    #[test]
+    fn jitter_adds_at_most_its_fraction() {
+        let delay = Duration::from_secs(4);
+        let mut backoff = Backoff::new(delay, delay);
+        let delays: Vec<_> = (0..100).map(|_| backoff.wait()).collect();
+        assert!(delays.iter().all(|jittered| (delay..=Duration::from_secs(5)).contains(jittered)), "{delays:?}");
+        assert!(delays.iter().any(|jittered| *jittered != delays[0]));
     }
 
     #[test]
