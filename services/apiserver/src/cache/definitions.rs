@@ -27,7 +27,7 @@ type Change = (String, Option<Arc<Slot>>);
 pub(super) struct Definitions {
     builtin: Arc<Registry>,
     /// The kinds that each CRD defines.
-    defined: HashMap<Box<str>, Known>,
+    defined: HashMap<Arc<str>, Known>,
     /// The slots to publish next.
     next: Slots,
     slots: Arc<ArcSwap<Slots>>,
@@ -140,6 +140,6 @@ impl Definitions {
 }
 
 /// Removes and returns a CRD if it satisfies the predicate.
-fn take_if(known: &mut HashMap<Box<str>, Known>, key: &str, is: impl FnOnce(&Known) -> bool) -> Option<Known> {
+fn take_if(known: &mut HashMap<Arc<str>, Known>, key: &str, is: impl FnOnce(&Known) -> bool) -> Option<Known> {
     if known.get(key).is_some_and(is) { known.remove(key) } else { None }
 }

@@ -14,7 +14,7 @@
 
 mod definitions;
 mod history;
-mod ordered;
+mod objects;
 mod pending_writes;
 pub(crate) mod queue;
 mod reader;
@@ -39,12 +39,13 @@ use tokio::time::{Instant, timeout_at};
 use trireme_kinds::Registry;
 use trireme_service::actor::{ActorError, Address};
 
-pub(crate) use ordered::Ordered;
+pub(crate) use objects::Objects;
 pub(crate) use reader::CacheReader;
 pub(crate) use selection::{Change, Selection, Shards};
 pub(crate) use state::BuiltinKinds;
 pub(crate) use writer::Feeds;
 
+use self::objects::{NODE_NAME, NodeIndex};
 use self::pending_writes::{MAX_VALUE_BYTES, Written};
 use self::slices::Slices;
 use self::state::Shared;
@@ -54,8 +55,6 @@ use crate::error::Error;
 use crate::storage::Encryption;
 use crate::storage::codec::{self, Codec};
 
-/// The field by which kubelets select their Pods.
-const NODE: &str = "spec.nodeName";
 /// How long a new watch waits for the cache to be refilled.
 const REFILL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -78,9 +77,9 @@ pub(crate) struct Event {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
     /// The objects.
-    pub(crate) items: Ordered,
-    /// The objects ordered by [`NODE`], if that field is selectable.
-    by_node: Option<Ordered>,
+    pub(crate) items: Objects,
+    /// The objects by node, if [`NODE_NAME`] is selectable.
+    by_node: Option<NodeIndex>,
     /// The revision of the last event included.
     pub(crate) revision: i64,
     /// Unique among the resource's snapshots. It also changes when a previously unreadable value is decrypted.
@@ -190,12 +189,13 @@ impl Event {
 impl Snapshot {
     /// The objects of a selection, in order.
     pub(crate) fn select<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = &'a Arc<Stored>> {
-        let (one, many) = match (&selection.key, &self.by_node, selection.requires(NODE)) {
+        let (exact, scanned) = match (&selection.key, &self.by_node, selection.requires(NODE_NAME)) {
             (Some(key), ..) => (self.items.get(key), None),
-            (None, Some(by_node), Some(node)) => (None, Some(by_node.under(node, &selection.prefix, ""))),
-            _ => (None, Some(self.items.under("", &selection.prefix, ""))),
+            (None, Some(by_node), Some(node)) => (None, by_node.get(node)),
+            _ => (None, Some(&self.items)),
         };
-        one.into_iter().chain(many.into_iter().flatten()).filter(move |object| selection.holds(object))
+        let scanned = scanned.into_iter().flat_map(|objects| objects.range(&selection.prefix, ""));
+        exact.into_iter().chain(scanned).filter(move |object| selection.holds(object))
     }
 
     /// Fails a read whose result would include an unreadable object.
@@ -395,6 +395,6 @@ mod tests {
         assert_eq!(found(&mut resource, "", "spec.nodeName!=n1"), ["a/y"]);
         let served = resource.slot.snapshot.load_full();
         let by_node = served.by_node.as_ref().unwrap();
-        assert_eq!((by_node.len(), by_node.under("n2", "", "").count()), (3, 1));
+        assert_eq!(["n1", "n2", ""].map(|node| by_node.get(node).map(Objects::len)), [Some(2), Some(1), None]);
     }
 }

@@ -38,7 +38,7 @@ pub(super) type Announcements = Arc<Mutex<mpsc::Receiver<Written>>>;
 /// The pending writes known to the cache's writer.
 pub(super) struct PendingWrites {
     announced: Announcements,
-    by_key: HashMap<Box<str>, Written>,
+    by_key: HashMap<Arc<str>, Written>,
 }
 
 pub(super) fn channel() -> (mpsc::Sender<Written>, Announcements) {

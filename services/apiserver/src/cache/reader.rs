@@ -35,7 +35,8 @@ impl Reader for CacheReader {
     fn on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>> {
         let prefix = keys::key(&self.root, &kind.storage, namespace.unwrap_or_default(), "");
         let Some((snapshot, _)) = self.cache.snapshot(&kind.storage) else { return Vec::new() };
-        snapshot.by_node.iter().flat_map(|index| index.under(node, &prefix, "")).cloned().collect()
+        let objects = snapshot.by_node.as_ref().and_then(|index| index.get(node));
+        objects.into_iter().flat_map(|objects| objects.range(&prefix, "")).cloned().collect()
     }
 
     fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use trireme_telemetry::Cause;
 
 use super::history::History;
+use super::objects::{NODE_NAME, NodeIndex};
 use super::slices::Slices;
 use super::watchers::{Delivery, Watcher, Watchers};
-use super::{Begin, Event, NODE, Ordered, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, queue};
+use super::{Begin, Event, Objects, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, queue};
 use crate::contract::Stored;
 use crate::storage::codec;
 
@@ -19,8 +20,8 @@ static EDITIONS: AtomicU64 = AtomicU64::new(1);
 /// One resource.
 pub(super) struct Resource {
     pub(super) slot: Arc<Slot>,
-    items: Ordered,
-    by_node: Option<Ordered>,
+    items: Objects,
+    by_node: Option<NodeIndex>,
     unreadable: Arc<Unreadable>,
     last: i64,
     edition: u64,
@@ -35,10 +36,10 @@ pub(super) struct Resource {
 
 impl Resource {
     pub(super) fn new(slot: Arc<Slot>) -> Self {
-        let by_node = slot.codec.kind.selectable_field_names().contains(&NODE).then(|| Ordered::by(NODE, &[]));
+        let by_node = slot.codec.kind.selectable_field_names().contains(&NODE_NAME).then(NodeIndex::default);
         Self {
             slot,
-            items: Ordered::default(),
+            items: Objects::default(),
             by_node,
             unreadable: Arc::default(),
             last: 0,
@@ -55,15 +56,15 @@ impl Resource {
         self.slices = Some(slices);
     }
 
-    /// Replaces the contents with these objects, sorted by key. Watchers must relist.
+    /// Replaces the contents with these objects. Watchers must relist.
     pub(super) fn reset(&mut self, items: Vec<Arc<Stored>>, unreadable: Unreadable, revision: i64) {
         if let Some(slices) = &self.slices {
             slices.reset(&items);
         }
         if let Some(by_node) = &mut self.by_node {
-            *by_node = Ordered::by(NODE, &items);
+            *by_node = NodeIndex::new(&items);
         }
-        self.items = Ordered::from_sorted(items);
+        self.items = items.into_iter().collect();
         self.unreadable = Arc::new(unreadable);
         self.expire_history(revision);
     }
@@ -130,7 +131,7 @@ impl Resource {
             slices.change(before, now);
         }
         if let Some(by_node) = &mut self.by_node {
-            by_node.change(before, now);
+            by_node.update(before, now);
         }
     }
 

@@ -7,7 +7,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::shard::{self, Identity};
 use trireme_machinery::{fields, labels};
 
-use super::{Event, NODE};
+use super::{Event, NODE_NAME};
 use crate::contract::Stored;
 
 /// A selection of one kind's objects.
@@ -87,7 +87,7 @@ impl Selection {
         }
         match &self.converted {
             // Each kubelet that resumes its watch checks the whole history, and nearly all Pods are on other nodes.
-            None if self.requires(NODE).is_some_and(|node| object.field(NODE) != node) => false,
+            None if self.requires(NODE_NAME).is_some_and(|node| object.field(NODE_NAME) != node) => false,
             None => {
                 let own = [("metadata.name", &*object.name), ("metadata.namespace", &*object.namespace)];
                 self.fields.matches(&own.into_iter().chain(object.fields.iter()).collect::<Vec<_>>())

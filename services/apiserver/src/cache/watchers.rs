@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::{Dispatch, Event, NODE, Selection, queue};
+use super::{Dispatch, Event, NODE_NAME, Selection, queue};
 use crate::contract::Stored;
 
 const NAME: &str = "metadata.name";
 /// The fields by whose value watchers are indexed, most selective first.
-const FIELDS: [&str; 2] = [NAME, NODE];
+const FIELDS: [&str; 2] = [NAME, NODE_NAME];
 
 type Index = HashMap<Box<str>, Vec<Watcher>>;
 

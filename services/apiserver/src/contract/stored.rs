@@ -39,7 +39,7 @@ pub(crate) struct Stored {
     /// Its apiVersion and kind.
     pub(crate) type_meta: Arc<TypeMeta>,
     /// Its key in the store.
-    pub(crate) key: Box<str>,
+    pub(crate) key: Arc<str>,
     /// Its namespace; empty for cluster-scoped objects.
     pub(crate) namespace: Box<str>,
     /// Its name.

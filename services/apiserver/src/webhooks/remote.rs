@@ -18,7 +18,7 @@ use super::{Clients, Identities, Target};
 /// The maximum number of attempts.
 const MAX_ATTEMPTS: usize = 5;
 /// The backoff factor and the jitter.
-const BACKOFF_FACTOR: f64 = 1.5;
+const BACKOFF_FACTOR: f32 = 1.5;
 const JITTER: f64 = 0.2;
 /// The maximum backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(3600);
